@@ -11,7 +11,6 @@ pub mod handle;
 pub mod host;
 pub mod http;
 mod ids;
-pub mod kubernetes;
 pub mod local_backups;
 pub mod manifests;
 pub mod metrics;

@@ -7,7 +7,7 @@ mod child;
 pub(crate) mod leftovers;
 pub(crate) mod listing;
 pub(crate) mod maintain;
-pub(crate) mod pack;
+pub mod pack;
 pub(crate) mod repository;
 pub mod standby;
 
@@ -376,7 +376,7 @@ impl LocalBackups {
 pub(crate) mod tests;
 
 /// The event about backups of a deleted federation that were removed to make room.
-pub(crate) const EVICTED: &str = "BackupsEvicted";
+pub const EVICTED: &str = "BackupsEvicted";
 
 /// The question to an agent that keeps copies of backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

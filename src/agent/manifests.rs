@@ -102,7 +102,7 @@ pub struct Folder {
 }
 
 /// The error if a manifest names a zone that the local site does not have.
-pub(crate) fn misfit((site, zones): &(SiteName, Vec<ZoneName>), manifest: &Manifest) -> Option<String> {
+pub fn misfit((site, zones): &(SiteName, Vec<ZoneName>), manifest: &Manifest) -> Option<String> {
     let (number, cluster) =
         manifest.spec.clusters.iter().enumerate().find(|(_, cluster)| cluster.name == *site)?;
     let absent = cluster.zones.iter().flatten().find(|zone| !zones.contains(zone))?;

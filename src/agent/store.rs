@@ -19,9 +19,10 @@ use crate::ports::Records;
 
 const SITE: &str = "quorate.site/1";
 const SITE_FILE: &str = "site.json";
-pub(crate) const RECORD: &str = quorate_api::document::format::RECORD;
+/// The format of a record.
+pub const RECORD: &str = quorate_api::document::format::RECORD;
 /// Supervisors read this format too.
-pub(crate) const MARK: &str = "quorate.highwater/1";
+pub const MARK: &str = "quorate.highwater/1";
 
 /// Why the state folder cannot be used.
 #[derive(Debug, thiserror::Error)]

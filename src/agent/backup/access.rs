@@ -10,12 +10,12 @@ use crate::fault::Fault;
 use crate::ports::Variables;
 
 /// Whether a store is reached with the credentials or the file system of the agent, which all federations share.
-pub(crate) fn is_shared(url: &str, credentials: Option<&Variables>) -> bool {
+pub fn is_shared(url: &str, credentials: Option<&Variables>) -> bool {
     credentials.is_none() || !["s3://", "gs://", "az://"].iter().any(|scheme| url.starts_with(scheme))
 }
 
 /// The refusal of a store.
-pub(crate) fn forbidden(site: &SiteName, url: &str, why: &str) -> Fault {
+pub fn forbidden(site: &SiteName, url: &str, why: &str) -> Fault {
     Fault::host(Reason::new(Code::StoreForbidden).site(site).detail(format!("{url}: {why}")))
 }
 
@@ -25,17 +25,17 @@ pub(super) fn is_forbidden(fault: &Fault) -> bool {
 }
 
 /// What the operator of a site permits to one namespace.
-pub(crate) struct Policy<'a> {
-    pub(crate) namespace: &'a str,
+pub struct Policy<'a> {
+    pub namespace: &'a str,
     /// It has the keys of the site, and the backups of all federations.
-    pub(crate) state_dir: &'a Path,
+    pub state_dir: &'a Path,
     /// The shared stores that may be used; none = any.
-    pub(crate) shared: Option<&'a [String]>,
+    pub shared: Option<&'a [String]>,
 }
 
 impl Policy<'_> {
     /// Why a store may not be used with these credentials, and the way out.
-    pub(crate) fn check(&self, url: &str, credentials: Option<&Variables>) -> Result<(), String> {
+    pub fn check(&self, url: &str, credentials: Option<&Variables>) -> Result<(), String> {
         if let Some(own) = credentials.filter(|_| !is_shared(url, credentials)) {
             return self_contained(url, own)
                 .map_err(|why| format!("{why}; put the key itself into the Secret"));

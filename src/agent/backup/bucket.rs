@@ -51,7 +51,7 @@ struct Writer<'a> {
 }
 
 /// Opens a store with these credentials, or with those of the agent.
-pub(crate) fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, Fault> {
+pub fn open(url: &str, credentials: Option<&Variables>) -> Result<Store, Fault> {
     let opened = match credentials {
         Some(variables) => Store::open_with(url, variables.iter().cloned()),
         None => Store::open(url),

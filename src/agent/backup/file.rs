@@ -1,7 +1,7 @@
 //! Makes one backup file from the local member.
 
 use futures::StreamExt as _;
-use k8s_openapi::jiff::Timestamp;
+use jiff::Timestamp;
 use quorate_core::backup::{Reading, Round, Set};
 use quorate_core::comparison::is_small;
 use quorate_core::id::{FileId, Revision, Slot};

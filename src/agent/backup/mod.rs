@@ -7,7 +7,7 @@
 //! Making backups gives no authority over anything (rule I17). Two agents may do it at once during a leader change: a
 //! revision has one content, so their files only overlap.
 
-pub(crate) mod access;
+pub mod access;
 mod bucket;
 mod evidence;
 mod file;
@@ -29,7 +29,7 @@ use crate::etcd::EtcdPorts;
 use crate::local_backups::LocalBackups;
 use crate::peers::FederationPeers;
 use crate::ports::Runtime;
-pub(crate) use bucket::open;
+pub use bucket::open;
 
 /// The parts that automatic backups need.
 pub struct Backups<R> {

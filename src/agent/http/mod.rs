@@ -2,7 +2,7 @@
 
 pub(crate) mod api;
 mod leftovers;
-pub(crate) mod snapshots;
+pub mod snapshots;
 
 use std::io;
 use std::path::Path;

@@ -27,7 +27,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The URL of a store, and its own credentials if it has any.
-pub(crate) type StoreAccess = (String, Option<Variables>);
+pub type StoreAccess = (String, Option<Variables>);
 
 /// One snapshot. Some fields have no meaning here, but clients require them.
 #[derive(Debug, Serialize)]
@@ -123,7 +123,7 @@ fn metrics(status: &Status, newest: Option<&Copies>) -> String {
 }
 
 /// Answers a path with its query: an HTTP status and a body. `store` finds the store of the federation.
-pub(crate) async fn answer(
+pub async fn answer(
     federation: Handle,
     asked: String,
     store: BoxFuture<'_, Result<Option<StoreAccess>, Fault>>,

@@ -15,28 +15,28 @@ use crate::ports::Variables;
 
 /// The backup of another etcd, with which a new federation starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Initial {
+pub struct Initial {
     /// The URL of its store.
-    pub(crate) store: String,
+    pub store: String,
     /// Its name there, as for `quorate snapshot restore --of`.
-    pub(crate) of: String,
+    pub of: String,
     /// The data must reach this revision.
-    pub(crate) revision: u64,
+    pub revision: u64,
 }
 
 /// The object that marks the full snapshot of a revision as final: its caller was about to delete the etcd.
-pub(crate) fn final_key(federation: &str, revision: u64) -> String {
+pub fn final_key(federation: &str, revision: u64) -> String {
     format!("{}/final/{revision}", folder(federation))
 }
 
 /// Creates the file; `program` is `quorate`, `place` the folder of the backups. The file disappears when it is closed.
-pub(crate) async fn packed(program: &Path, place: &Path, uid: Uid) -> Result<File, Fault> {
+pub async fn packed(program: &Path, place: &Path, uid: Uid) -> Result<File, Fault> {
     let mut compact = child::snapshot(program, place);
     Ok(run(compact.args(["compact", "--of", &uid.to_string()]).arg(place), place).await?.0)
 }
 
 /// The same for a backup in a store.
-pub(crate) async fn fetched(
+pub async fn fetched(
     program: &Path,
     place: &Path,
     Initial { store, of, revision }: &Initial,

@@ -47,7 +47,7 @@ use tokio::sync::watch;
 
 use crate::handle::Handle;
 use crate::metrics::Metrics;
-pub(crate) use reach::leads_out;
+pub use reach::leads_out;
 pub use server::router;
 
 /// The supported versions of this protocol.

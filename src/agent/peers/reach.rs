@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether an address can belong to another site: never one of this host or its link, which are behind access controls of
 /// their own (CVE-2021-25740).
-pub(crate) fn leads_out(ip: IpAddr) -> bool {
+pub fn leads_out(ip: IpAddr) -> bool {
     let local = match ip {
         IpAddr::V4(ip) => ip.is_loopback() || ip.is_link_local() || ip.is_multicast(),
         IpAddr::V6(ip) => ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast(),

@@ -28,11 +28,13 @@ pub(super) fn index(path: &Path) -> BundleIndex {
 
 /// Where the roots in the bundles come from.
 #[derive(Clone, Copy)]
-pub(crate) struct Sources<'a> {
-    pub(crate) pki: &'a SitePki,
-    pub(crate) external: &'a ExternalPeers,
+pub struct Sources<'a> {
+    /// The roots of all sites.
+    pub pki: &'a SitePki,
+    /// The peer CA of an etcd that is being adopted.
+    pub external: &'a ExternalPeers,
     /// The other sites whose applications are admitted; while these are unknown, the same ones as before.
-    pub(crate) shared: Option<&'a [SiteName]>,
+    pub shared: Option<&'a [SiteName]>,
 }
 
 /// Writes the bundles.

@@ -26,23 +26,25 @@ const DAY: Duration = Duration::from_hours(24);
 
 /// The names in the certificates of one member.
 #[derive(Clone)]
-pub(crate) struct Subject {
-    pub(crate) uid: Uid,
-    pub(crate) slot: String,
+pub struct Subject {
+    /// The uid of its federation.
+    pub uid: Uid,
+    /// The name of its slot.
+    pub slot: String,
     /// The hosts of its peer URLs.
-    pub(crate) hosts: Vec<String>,
+    pub hosts: Vec<String>,
     /// Further hosts of its client port.
-    pub(crate) client_hosts: Vec<String>,
+    pub client_hosts: Vec<String>,
     /// The addresses of its client port.
-    pub(crate) client_addresses: Vec<IpAddr>,
+    pub client_addresses: Vec<IpAddr>,
     /// The certificates of its client port, if another tool provides them.
-    pub(crate) provided: Option<Arc<Provided>>,
+    pub provided: Option<Arc<Provided>>,
 }
 
 impl Subject {
     /// Creates missing certificates, renews those that are due, and writes the bundles; returns the sites whose peer
     /// roots these contain. etcd reads leaf certificates at each handshake, but roots only once, at its start.
-    pub(crate) fn ensure(
+    pub fn ensure(
         &self,
         files: &Certificates,
         sources: Sources<'_>,
@@ -99,18 +101,20 @@ fn lasts(path: &Path) -> bool {
 }
 
 /// Whether the certificates of each slot are valid for long enough, as of the last minute.
-pub(crate) struct ValidityCache {
+pub struct ValidityCache {
     clock: Clock,
     seen: Mutex<BTreeMap<Slot, (u64, bool)>>,
 }
 
-impl ValidityCache {
-    pub(crate) fn new() -> Self {
+impl Default for ValidityCache {
+    fn default() -> Self {
         Self { clock: Clock::start(), seen: Mutex::default() }
     }
+}
 
+impl ValidityCache {
     /// Checks the files of a slot in this folder, at most once a minute.
-    pub(crate) fn good(&self, slot: &Slot, folder: &Path) -> bool {
+    pub fn good(&self, slot: &Slot, folder: &Path) -> bool {
         let now = self.clock.now_ms();
         let mut seen = self.seen.lock();
         match seen.get(slot) {

@@ -1,7 +1,7 @@
 //! Communication with the supervisors of a federation's local slots, the same in every runtime: a connection and the
 //! last report of each, and the calls of the member API. The runtime starts and ends them.
 
-pub(crate) mod bundles;
+pub mod bundles;
 pub mod files;
 mod preflight;
 mod roots;

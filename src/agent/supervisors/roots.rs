@@ -24,7 +24,7 @@ impl Supervisors {
     }
 
     /// The same for provided roots. Their restarts wait for no window: the clients may have new certificates already.
-    pub(crate) async fn survey_provided(
+    pub async fn survey_provided(
         &self,
         judge: impl Fn(&Slot, &MemberRoots) -> Result<(), Code>,
     ) -> Vec<Reason> {

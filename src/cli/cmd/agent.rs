@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_agent::kubernetes::active::Active;
 use quorate_agent::platform::Platform;
 use quorate_agent::process::machine::Machine;
 use quorate_agent::{Error, Options};
 use quorate_api::config::{Key, Peer};
+use quorate_kubernetes::active::Active;
 use quorate_link::host;
 use quorate_link::repeats::Failing;
 use quorate_link::shutdown::Shutdown;
@@ -84,7 +84,7 @@ async fn run_on_platform(options: Options, machine: Machine, shutdown: Shutdown)
             active = Active::become_active(section, &options.config, &options.executable) => active?,
             () = shutdown.signalled() => return Ok(()),
         };
-        active.add_controller(quorate_agent::kubernetes::gardener::controller(
+        active.add_controller(quorate_gardener::controller(
             active.client().clone(),
             Arc::clone(&options.config),
         ));

@@ -5,7 +5,7 @@ mod deleted;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use k8s_openapi::jiff::Timestamp;
+use jiff::Timestamp;
 use quorate_core::backup::{self, Copies};
 use quorate_core::condition::Status;
 use quorate_core::federation::view::SiteView;

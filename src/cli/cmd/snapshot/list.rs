@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use k8s_openapi::jiff::Timestamp;
+use jiff::Timestamp;
 use quorate_link::backup::location::{Location, Other};
 use serde_json::json;
 

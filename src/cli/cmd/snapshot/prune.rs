@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use k8s_openapi::jiff::Timestamp;
+use jiff::Timestamp;
 use quorate_link::backup::full::Identity;
 use quorate_link::backup::journal::Journal;
 use quorate_link::backup::location::Location;

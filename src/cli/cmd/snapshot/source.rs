@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use k8s_openapi::jiff::Timestamp;
+use jiff::Timestamp;
 use quorate_link::backup::location::{self, Location, Other};
 use quorate_link::backup::remote::Meter;
 use quorate_link::backup::work;

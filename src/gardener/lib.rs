@@ -1,0 +1,117 @@
+//! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
+//! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
+//! [`seeds`], [`network`] and [`report`] are pure.
+
+mod adoption;
+mod api;
+mod bucket;
+mod druid;
+mod entry;
+mod etcd;
+mod fence;
+mod network;
+mod origin;
+mod phase;
+mod refusal;
+mod report;
+mod seed;
+mod seeds;
+mod task;
+#[cfg(test)]
+mod tests;
+mod translate;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::{self, BoxFuture};
+use futures::{FutureExt as _, StreamExt as _};
+use k8s_openapi::api::core::v1::{Namespace, Secret};
+use kube::Client;
+use kube::api::{Api, DynamicObject};
+use kube::runtime::controller::{Action, Config, Controller, Error};
+use kube::runtime::reflector::ObjectRef;
+use kube::runtime::watcher;
+use quorate_api::config::SiteConfig;
+use quorate_core::id::SiteName;
+use quorate_kubernetes::index::PAGE;
+use quorate_kubernetes::names;
+use quorate_link::causes::chain;
+use quorate_link::repeats::Failing;
+use serde_json::{Value, json};
+
+use api::{MANAGER, resource};
+use bucket::Bucket;
+use refusal::Refusal;
+use seed::{RECONCILE_RETRY, Seed};
+
+/// Objects that are reconciled at the same time.
+const AT_ONCE: u16 = 8;
+
+type Reconcile = fn(Arc<DynamicObject>, Arc<Seed>) -> BoxFuture<'static, kube::Result<Action>>;
+
+/// The controller, which reconciles until it is dropped. It ends at once unless the configuration asks for it.
+pub fn controller(client: Client, config: Arc<SiteConfig>) -> BoxFuture<'static, ()> {
+    Box::pin(async move { run(&client, &config).await })
+}
+
+pub async fn run(client: &Client, config: &SiteConfig) {
+    let Some(section) = &config.kubernetes else { return };
+    let Some(gardener) = &section.gardener else { return };
+    let seed = Seed {
+        client: client.clone(),
+        site: config.site.clone(),
+        label: gardener.namespace_label.clone(),
+        namespace: section.namespace.to_string(),
+        scratch: config.state_dir.join("gardener"),
+    };
+    let seed = Arc::new(seed);
+    let mut namespaces: Vec<_> = section.watch.iter().map(|namespace| Some(namespace.as_str())).collect();
+    if namespaces.is_empty() {
+        namespaces.push(None);
+    }
+    let mut all = Vec::new();
+    for namespace in namespaces {
+        let (etcds, tasks) = (resource("Etcd"), resource("EtcdCopyBackupsTask"));
+        let (listed, federations) =
+            (watcher::Config::default().page_size(PAGE), quorate_kubernetes::client::resource());
+        let ours = listed.clone().labels(&format!("{}={}", names::KIND, api::KIND));
+        let etcds = Controller::new_with(seed.api(namespace, &etcds), listed.clone(), etcds);
+        let mut etcds = etcds.owns_with(seed.api(namespace, &federations), federations, ours);
+        if namespace.is_none() {
+            let (all, known) = (Api::<Namespace>::all(client.clone()), etcds.store());
+            etcds = etcds.watches(all, listed.clone(), move |changed| {
+                let mut within = known.state();
+                within.retain(|etcd| etcd.metadata.namespace == changed.metadata.name);
+                within.into_iter().map(|etcd| ObjectRef::from_obj_with(&*etcd, resource("Etcd")))
+            });
+        }
+        let tasks = Controller::new_with(seed.api(namespace, &tasks), listed, tasks);
+        all.push(follow(etcds, |etcd, seed| etcd::reconcile(etcd, seed).boxed(), Arc::clone(&seed)));
+        all.push(follow(tasks, |task, seed| task::reconcile(task, seed).boxed(), Arc::clone(&seed)));
+    }
+    future::join_all(all).await;
+}
+
+async fn follow(controller: Controller<DynamicObject>, reconcile: Reconcile, seed: Arc<Seed>) {
+    let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
+    let (mut results, failing) = (
+        controller.run(reconcile, |_, _, _| Action::requeue(RECONCILE_RETRY), seed).boxed(),
+        Failing::default(),
+    );
+    while let Some(result) = results.next().await {
+        match result {
+            // The object was deleted.
+            Ok(_) | Err(Error::ObjectNotFound(_)) => {}
+            Err(error) => {
+                let error = chain(&error);
+                if failing.is_new(&error) {
+                    tracing::warn!(
+                        error,
+                        "cannot reconcile the objects of gardenlet; is their CRD installed?"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The platform of an agent in a Kubernetes cluster: waits until this replica is the active one, then starts all watches.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::get;
+use futures::future::BoxFuture;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt as _};
+use quorate_agent::fault::Fault;
+use quorate_agent::host::{Host, Site};
+use quorate_agent::platform::Platform;
+use quorate_agent::ports::RootStore;
+use quorate_agent::registry::Registry;
+use quorate_agent::store::StateFolder;
+use quorate_api::config::{Kubernetes, SiteConfig};
+use quorate_core::id::{FederationKey, ObjectName};
+use quorate_link::pki::SitePki;
+use quorate_link::shutdown::Shutdown;
+use tokio::net::TcpListener;
+
+use crate::client::{self, apis, client};
+use crate::rotated::SiteSecret;
+use crate::{
+    cache, cluster, declared, healing, host, keepers, lease, ledger, mesh, names, records, requests, site,
+    users,
+};
+
+/// How long the servers of a standby replica may take to stop when it becomes the active one.
+const STANDBY_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The Kubernetes cluster, with this agent as the active replica.
+pub struct Active {
+    pub(crate) client: Client,
+    pub(crate) section: Kubernetes,
+    pub(crate) config: Arc<SiteConfig>,
+    election: lease::LeaderElection,
+    pub(crate) cache: cache::ClusterCache,
+    pub(crate) healing: healing::Healing,
+    users: users::Users,
+    controllers: Vec<BoxFuture<'static, ()>>,
+    record_watch: ledger::RecordWatch,
+    member_objects: cluster::MemberObjects,
+}
+
+impl Active {
+    /// Waits until this replica is the active one, then loads the site's persistent data into the state folder. A
+    /// waiting replica is healthy, so it answers the probes of its pod.
+    pub async fn become_active(
+        section: &Kubernetes,
+        config: &Arc<SiteConfig>,
+        executable: &Path,
+    ) -> Result<Self, Fault> {
+        // The Lease has its own client, so that its renewal does not queue behind the requests of federations.
+        let (client, apart) = (client().await?, client().await?);
+        let leases: Api<Lease> = Api::namespaced(apart, section.namespace.as_str());
+        let pod = std::env::var("POD_NAME").unwrap_or_else(|_| config.address.to_string());
+        // A replaced pod has the same name as the old one; the uid tells them apart.
+        let me = format!("{pod}_{}", std::env::var("POD_UID").unwrap_or_default());
+        let mut election = lease::LeaderElection::new(leases, section.service.as_str(), &me);
+        let address = config.http();
+        let listener = TcpListener::bind(address).await;
+        let listener =
+            listener.map_err(|error| Fault::new(format!("cannot listen on {address}: {error}")))?;
+        let router =
+            Router::new().route("/livez", get(async || "ok\n")).route("/readyz", get(async || "ok\n"));
+        let waiting = Shutdown::new();
+        waiting.spawn(quorate_agent::http::serve(listener, router, waiting.clone()));
+        tokio::select! {
+            () = election.acquire() => {}
+            () = keepers::run(&client, section, config, executable, &waiting) => {}
+        }
+        waiting.finish(STANDBY_SHUTDOWN_TIMEOUT).await;
+        site::load(&client, section, config).await?;
+        let (cache, healing, record_watch) =
+            (cache::ClusterCache::new(), healing::Healing::new(), ledger::RecordWatch::default());
+        let member_objects = cluster::MemberObjects::new(client.clone(), healing.clone());
+        let (section, config) = (section.clone(), Arc::clone(config));
+        let (users, controllers) = (users::Users::default(), Vec::new());
+        Ok(Self {
+            client,
+            section,
+            config,
+            election,
+            cache,
+            healing,
+            users,
+            controllers,
+            record_watch,
+            member_objects,
+        })
+    }
+
+    /// The client of the API server.
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Adds a controller that runs beside those of quorate, for as long as this replica is the active one.
+    pub fn add_controller(&mut self, controller: BoxFuture<'static, ()>) {
+        self.controllers.push(controller);
+    }
+
+    /// Runs the site-wide tasks of the active agent until dropped; ends when another replica is active.
+    async fn work(mut self, registry: Arc<Registry>, pki: SitePki, shutdown: Shutdown) {
+        let here = (self.config.site.clone(), self.config.zones.clone());
+        let policies = self.section.network_policy;
+        let requests =
+            requests::answer(self.client.clone(), &self.section, Arc::clone(&registry), shutdown.clone());
+        let (client, member_objects, watcher_shutdown) =
+            (self.client.clone(), self.member_objects.clone(), shutdown.clone());
+        let spec_watcher = declared::SpecWatcher::new(
+            client,
+            member_objects,
+            Arc::clone(&registry),
+            here,
+            policies,
+            watcher_shutdown,
+        );
+        let renewed = tokio::sync::Notify::new();
+        let beside = async {
+            mesh::route_here(&self.client, &self.section, &self.config, &renewed).await;
+            let led = mesh::route_loop(&self.client, &self.section, &self.config, &renewed);
+            let trust = site::trust(self.client.clone(), self.section.clone(), pki, &self.config.peers);
+            let cache = self.cache.follow(&self.client, &self.section);
+            let healing = self.healing.follow(&self.client, &self.section, &registry);
+            let records = self.record_watch.follow(&self.client, &self.section, &self.healing);
+            let others = futures::future::join_all(self.controllers);
+            let users = self.users.follow(&self.client, &self.section, &registry, &spec_watcher);
+            let made = futures::future::join5(healing, records, led, others, Box::pin(users));
+            futures::future::join5(spec_watcher.watch(&self.section), requests, trust, cache, made).await;
+        };
+        tokio::select! {
+            () = beside => {}
+            holder = self.election.renew_loop(&renewed) => {
+                tracing::error!(holder, "another replica is active; this one stops");
+                shutdown.start();
+            }
+            () = shutdown.signalled() => self.election.release().await,
+        }
+    }
+}
+
+impl Platform for Active {
+    fn host(&self, site: Site, _: &[FederationKey]) -> Arc<dyn Host> {
+        let (section, client, cache) =
+            (Arc::new(self.section.clone()), self.client.clone(), self.cache.clone());
+        site.shutdown.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
+        let (member_objects, record_watch) = (self.member_objects.clone(), self.record_watch.clone());
+        Arc::new(host::KubernetesHost {
+            users: self.users.clone(),
+            site,
+            section,
+            client,
+            cache,
+            member_objects,
+            record_watch,
+        })
+    }
+
+    fn root_store(&self) -> Option<Box<dyn RootStore>> {
+        Some(Box::new(SiteSecret::new(&self.client, &self.section)))
+    }
+
+    fn recorded<'a>(&'a self, _: &'a StateFolder) -> BoxFuture<'a, Result<Vec<FederationKey>, Fault>> {
+        let apis = apis::<Secret>(&self.client, &self.section);
+        Box::pin(async move {
+            let records = ListParams::default().labels(&format!("{}=record", names::KIND));
+            let mut found = Vec::new();
+            for (_, api) in apis {
+                let secrets = api.list(&records).await.map_err(|error| Fault::from_error(&error))?;
+                let key = |secret: &Secret| {
+                    let namespace = ObjectName::new(&secret.namespace()?).ok()?;
+                    let name = ObjectName::new(secret.labels().get(names::FEDERATION)?).ok()?;
+                    Some(FederationKey { namespace, name })
+                };
+                found.extend(secrets.items.iter().filter_map(key));
+            }
+            Ok(found)
+        })
+    }
+
+    fn start(self: Box<Self>, site: Site, registry: Arc<Registry>) {
+        site.shutdown.spawn(self.work(registry, site.pki, site.shutdown.clone()));
+    }
+}

@@ -1,0 +1,73 @@
+//! Runs the image of a version of etcd in a Job, before any member is restarted with it.
+
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::{ListParams, PostParams};
+use quorate_api::config::Kubernetes;
+use quorate_core::federation::observed::Version;
+use quorate_core::id::{FederationKey, SiteName};
+use quorate_core::reason::{Code, Reason};
+
+use crate::cluster::MemberObjects;
+use crate::objects::{self, Owner};
+use crate::{image, trouble};
+
+/// The result of a Job: the exact version, or why no member could be started with it.
+pub(crate) type CheckResult = Result<Version, Reason>;
+
+/// What the pod of a Job has written before it ended.
+fn result(pod: &Pod) -> Option<CheckResult> {
+    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
+    let ended = containers
+        .iter()
+        .find(|container| container.name == objects::ETCD)?
+        .state
+        .as_ref()?
+        .terminated
+        .as_ref()?;
+    serde_json::from_str(ended.message.as_ref()?).ok()
+}
+
+impl MemberObjects {
+    /// The result of the Job for a version, which is created if it does not exist. Fails while there is no result.
+    pub(crate) async fn check(
+        &self,
+        federation: &FederationKey,
+        site: &SiteName,
+        section: &Kubernetes,
+        version: &str,
+    ) -> Result<CheckResult, Reason> {
+        let missing = |fault| Reason::new(Code::EtcdMissing).detail(format!("{version} ({fault})"));
+        let image = image::found(section, version).map_err(missing)?;
+        let unchecked = |why: String| Reason::new(Code::VersionUnchecked).detail(format!("{version}, {why}"));
+        let described = self.described(federation).await.map_err(|fault| unchecked(fault.to_string()))?;
+        let owner = Owner { federation, reference: described.owner.as_ref() };
+        let job = objects::check_job(&owner, &described.section(site, section), version, &image);
+        let name = job.name_any();
+        let failed =
+            |error: kube::Error| unchecked(format!("Job {name}: {}", super::client::refusal(&error)));
+        let pods = self.pods_of(federation, &job).await.map_err(failed)?;
+        if let Some(found) = pods.iter().find_map(result) {
+            return Ok(found);
+        }
+        self.start(federation, &job).await.map_err(failed)?;
+        Err(unchecked(
+            pods.iter().find_map(trouble::of).unwrap_or_else(|| format!("Job {name} has no result")),
+        ))
+    }
+
+    /// Creates a Job unless it exists.
+    pub(crate) async fn start(&self, federation: &FederationKey, job: &Job) -> kube::Result<()> {
+        match self.api::<Job>(federation).create(&PostParams::default(), job).await {
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+            created => created.map(drop),
+        }
+    }
+
+    /// The pods of a Job.
+    pub(crate) async fn pods_of(&self, federation: &FederationKey, job: &Job) -> kube::Result<Vec<Pod>> {
+        let its = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={}", job.name_any()));
+        Ok(self.api::<Pod>(federation).list(&its).await?.items)
+    }
+}

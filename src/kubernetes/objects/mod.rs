@@ -1,0 +1,65 @@
+//! Pure functions that build the Kubernetes objects of one federation from its desired state.
+
+mod alias;
+mod budget;
+mod expose;
+mod job;
+mod policy;
+mod secret;
+mod service;
+pub(crate) mod set;
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::api::ObjectMeta;
+use quorate_core::id::FederationKey;
+
+pub(crate) use alias::{fallback as fallback_slices, service as alias_service, slices as alias_slices};
+pub(crate) use budget::member as member_budget;
+pub(crate) use expose::{Port, exposing, services as exposing_services};
+pub(crate) use job::{check as check_job, restore as restore_job};
+pub(crate) use policy::members as members_policy;
+pub(crate) use secret::{client as client_secret, member as member_secret};
+pub use service::{clients, handed_over, member as member_service};
+pub(crate) use set::{ETCD, has_other_supervisor, member as member_set};
+
+/// The federation that objects belong to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Owner<'a> {
+    /// The federation.
+    pub(crate) federation: &'a FederationKey,
+    /// The reference to its `FederatedEtcd`, if that exists: objects are deleted with their owner.
+    pub(crate) reference: Option<&'a OwnerReference>,
+}
+
+impl Owner<'_> {
+    /// The metadata of an object that is deleted together with the `FederatedEtcd`.
+    pub(crate) fn metadata(&self, name: String, labels: BTreeMap<String, String>) -> ObjectMeta {
+        ObjectMeta {
+            name: Some(name),
+            namespace: Some(self.federation.namespace.to_string()),
+            labels: Some(labels),
+            owner_references: self.reference.map(|reference| vec![reference.clone()]),
+            ..ObjectMeta::default()
+        }
+    }
+}
+
+/// The ports of a member, the same in every pod.
+pub mod port {
+    use quorate_api::config::MemberPorts;
+
+    /// The ports of the supervisor and of etcd.
+    pub const MEMBER: MemberPorts =
+        MemberPorts { member: 8444, http: 8080, client: 2379, peer: 2380, metrics: 2381 };
+    /// The supervisor's port for applications of other sites.
+    pub const REMOTE: u16 = 2382;
+    /// The port for backup requests of clients, if the site offers it.
+    pub const BACKUPS: u16 = 8445;
+    /// The same in the client Service: the port of etcd-backup-restore.
+    pub const SNAPSHOTS: u16 = 8080;
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,72 @@
+//! The NetworkPolicy for the members of a federation, for Kubernetes clusters that deny traffic by default.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::networking::v1::{
+    IPBlock, NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use quorate_api::config::{Kubernetes, MemberPorts};
+
+use super::{Owner, Port, port, service};
+use crate::names;
+
+fn selector<const N: usize>(labels: [(&str, &str); N]) -> LabelSelector {
+    let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    LabelSelector { match_labels: Some(BTreeMap::from(labels)), match_expressions: None }
+}
+
+fn rule(ports: &[u16], from: Vec<NetworkPolicyPeer>) -> NetworkPolicyIngressRule {
+    let port = |port: &u16| NetworkPolicyPort {
+        port: Some(IntOrString::Int(i32::from(*port))),
+        protocol: Some("TCP".to_owned()),
+        end_port: None,
+    };
+    // Without peers the rule permits traffic from anywhere.
+    NetworkPolicyIngressRule {
+        ports: Some(ports.iter().map(port).collect()),
+        from: (!from.is_empty()).then_some(from),
+    }
+}
+
+/// The policy permits peers and applications from the networks of other sites, the agent on every port, clients by
+/// their label in any namespace, and probes and metrics from anywhere.
+pub(crate) fn members(owner: &Owner<'_>, peers: &[String], section: &Kubernetes) -> NetworkPolicy {
+    let name = &owner.federation.name;
+    let members = LabelSelector { match_labels: Some(service::members(name)), match_expressions: None };
+    let pods = |selector| NetworkPolicyPeer { pod_selector: Some(selector), ..NetworkPolicyPeer::default() };
+    let namespace =
+        |labels| NetworkPolicyPeer { namespace_selector: Some(labels), ..NetworkPolicyPeer::default() };
+    let block = |cidr: &String| NetworkPolicyPeer {
+        ip_block: Some(IPBlock { cidr: cidr.clone(), except: None }),
+        ..NetworkPolicyPeer::default()
+    };
+    let sites = match peers {
+        [] => Vec::new(),
+        some => some.iter().map(block).chain([pods(members.clone())]).collect(),
+    };
+    let client = NetworkPolicyPeer {
+        namespace_selector: Some(LabelSelector::default()),
+        ..pods(selector([(names::CLIENT, name.as_str())]))
+    };
+    let agent = namespace(selector([("kubernetes.io/metadata.name", section.namespace.as_str())]));
+    let MemberPorts { member, http, client: clients, peer, metrics } = port::MEMBER;
+    let for_clients: Vec<u16> =
+        [clients].into_iter().chain(section.backup_endpoints.then_some(port::BACKUPS)).collect();
+    let exposed: Vec<u16> = Port::of(&section.exposure).iter().map(|port| port.in_pod()).collect();
+    NetworkPolicy {
+        metadata: owner.metadata(format!("{name}-members"), names::labels(name)),
+        spec: Some(NetworkPolicySpec {
+            pod_selector: Some(members),
+            policy_types: Some(vec!["Ingress".to_owned()]),
+            ingress: Some(vec![
+                rule(&exposed, sites),
+                rule(&[member, clients, peer, metrics], vec![agent]),
+                rule(&for_clients, vec![client]),
+                rule(&[http, metrics], Vec::new()),
+            ]),
+            egress: None,
+        }),
+    }
+}
