@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Secret;
-use quorate_kubernetes::folder;
+use quorate_kubernetes::secret_files;
 use serde_json::Value;
 
 use crate::refusal::Refusal;
@@ -72,7 +72,7 @@ impl Bucket {
     /// The content of `spec.backup.credentials`.
     pub(crate) fn variables(&self, secret: &Secret) -> Result<BTreeMap<String, String>, Refusal> {
         let file = |key: &str| {
-            let text = folder::text(secret, key)?.trim().to_owned();
+            let text = secret_files::text(secret, key)?.trim().to_owned();
             Some(text).filter(|text| !text.is_empty())
         };
         if let Some(key) = UNSUPPORTED.into_iter().find(|key| file(key).is_some_and(|text| text != "false")) {

@@ -1,5 +1,8 @@
 //! One pass over one `Etcd`: applies its `FederatedEtcd`, and writes its status.
 
+mod druid;
+mod fence;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,21 +19,21 @@ use quorate_agent::store::RECORD;
 use quorate_core::id::Uid;
 use quorate_core::intent::record::Record;
 use quorate_kubernetes::client::now;
-use quorate_kubernetes::folder;
 use quorate_kubernetes::names::{self, RECORD_KEY};
+use quorate_kubernetes::secret_files;
 use quorate_link::causes::chain;
 use quorate_link::durable;
 use serde_json::{Value, json};
 
-use crate::api::{MANAGER, OPERATION, resource};
+use crate::api::{MANAGER, OPERATION, metadata, resource};
 use crate::bucket::Bucket;
-use crate::druid::Adopted;
 use crate::entry::Entry;
 use crate::origin::CONFIRM;
 use crate::refusal::{Refusal, Stop};
 use crate::seed::{RECONCILE_RETRY, RESYNC, Seed};
 use crate::translate::{self, translate};
-use crate::{fence, network, report, seeds};
+use crate::{migration, network, report};
+use druid::Adopted;
 
 /// Interval of passes during an adoption: the pods of etcd-druid are not watched.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(3);
@@ -148,7 +151,7 @@ impl Pass<'_> {
     /// Applies the `FederatedEtcd`, if there is to be one.
     async fn apply(&self, before: Option<&DynamicObject>) -> Result<Option<DynamicObject>, Stop> {
         let Some((mut federation, bucket)) = self.translated(before).await? else { return Ok(None) };
-        let moves = seeds::moving(&mut federation["spec"], self.namespace, before, &self.seed.site)?;
+        let moves = migration::moving(&mut federation["spec"], self.namespace, before, &self.seed.site)?;
         let initial = match before {
             _ if moves => Some(names::SPENT.to_owned()),
             Some(before) if bucket.is_some() && !before.data["status"]["clusterId"].is_null() => {
@@ -169,7 +172,7 @@ impl Pass<'_> {
         name: &str,
         files: BTreeMap<String, ByteString>,
     ) -> kube::Result<()> {
-        let metadata = translate::metadata(self.etcd, name);
+        let metadata = metadata(self.etcd, name);
         let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": files});
         self.api::<Secret>()
             .patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(secret))
@@ -249,7 +252,7 @@ impl Pass<'_> {
     async fn bootstrapped(&self) -> Result<Option<Uid>, Stop> {
         let name = self.etcd.name_any().parse().map(|name| names::record(&name)).unwrap_or_default();
         let Some(secret) = self.api::<Secret>().get_opt(&name).await? else { return Ok(None) };
-        let text = folder::text(&secret, RECORD_KEY).unwrap_or_default();
+        let text = secret_files::text(&secret, RECORD_KEY).unwrap_or_default();
         let record: Record = durable::decode(Path::new(&name), RECORD, text.as_bytes())
             .map_err(|error| Refusal::new("ERR_DATA_EXIST", chain(&error)))?;
         Ok(record.uid.filter(|_| record.seeded.is_some()))

@@ -1,48 +1,41 @@
 //! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
 //! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
-//! [`seeds`], [`network`] and [`report`] are pure.
+//! [`migration`], [`network`] and [`report`] are pure.
 
 mod adoption;
 mod api;
 mod bucket;
-mod druid;
 mod entry;
 mod etcd;
-mod fence;
+mod migration;
 mod network;
 mod origin;
 mod phase;
 mod refusal;
 mod report;
 mod seed;
-mod seeds;
 mod task;
 #[cfg(test)]
 mod tests;
 mod translate;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, StreamExt as _};
-use k8s_openapi::api::core::v1::{Namespace, Secret};
+use k8s_openapi::api::core::v1::Namespace;
 use kube::Client;
 use kube::api::{Api, DynamicObject};
 use kube::runtime::controller::{Action, Config, Controller, Error};
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use quorate_api::config::SiteConfig;
-use quorate_core::id::SiteName;
-use quorate_kubernetes::index::PAGE;
 use quorate_kubernetes::names;
+use quorate_kubernetes::watch::index::PAGE;
 use quorate_link::causes::chain;
 use quorate_link::repeats::Failing;
-use serde_json::{Value, json};
 
-use api::{MANAGER, resource};
-use bucket::Bucket;
-use refusal::Refusal;
+use api::resource;
 use seed::{RECONCILE_RETRY, Seed};
 
 /// Objects that are reconciled at the same time.
@@ -55,7 +48,7 @@ pub fn controller(client: Client, config: Arc<SiteConfig>) -> BoxFuture<'static,
     Box::pin(async move { run(&client, &config).await })
 }
 
-pub async fn run(client: &Client, config: &SiteConfig) {
+async fn run(client: &Client, config: &SiteConfig) {
     let Some(section) = &config.kubernetes else { return };
     let Some(gardener) = &section.gardener else { return };
     let seed = Seed {

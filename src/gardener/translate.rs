@@ -7,7 +7,8 @@ use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 use quorate_api::crd::{self, FederatedEtcd};
 use quorate_core::id::SiteName;
-use quorate_kubernetes::{names, volume};
+use quorate_kubernetes::members::volume;
+use quorate_kubernetes::names;
 use serde_json::{Value, json};
 
 use crate::api::metadata;

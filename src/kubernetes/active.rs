@@ -23,28 +23,28 @@ use quorate_link::pki::SitePki;
 use quorate_link::shutdown::Shutdown;
 use tokio::net::TcpListener;
 
-use crate::client::{self, apis, client};
-use crate::rotated::SiteSecret;
-use crate::{
-    cache, cluster, declared, healing, host, keepers, lease, ledger, mesh, names, records, requests, site,
-    users,
-};
+use crate::client::{apis, client};
+use crate::resources::{snapshots, spec_watcher};
+use crate::site::root_store::SiteSecret;
+use crate::site::{self, lease, mesh_service, standby};
+use crate::watch::{cache, healing, record_watch};
+use crate::{host, members, names, users};
 
 /// How long the servers of a standby replica may take to stop when it becomes the active one.
 const STANDBY_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Kubernetes cluster, with this agent as the active replica.
 pub struct Active {
-    pub(crate) client: Client,
-    pub(crate) section: Kubernetes,
-    pub(crate) config: Arc<SiteConfig>,
+    client: Client,
+    section: Kubernetes,
+    config: Arc<SiteConfig>,
     election: lease::LeaderElection,
-    pub(crate) cache: cache::ClusterCache,
-    pub(crate) healing: healing::Healing,
+    cache: cache::ClusterCache,
+    healing: healing::Healing,
     users: users::Users,
     controllers: Vec<BoxFuture<'static, ()>>,
-    record_watch: ledger::RecordWatch,
-    member_objects: cluster::MemberObjects,
+    record_watch: record_watch::RecordWatch,
+    member_objects: members::MemberObjects,
 }
 
 impl Active {
@@ -72,13 +72,13 @@ impl Active {
         waiting.spawn(quorate_agent::http::serve(listener, router, waiting.clone()));
         tokio::select! {
             () = election.acquire() => {}
-            () = keepers::run(&client, section, config, executable, &waiting) => {}
+            () = standby::run(&client, section, config, executable, &waiting) => {}
         }
         waiting.finish(STANDBY_SHUTDOWN_TIMEOUT).await;
         site::load(&client, section, config).await?;
         let (cache, healing, record_watch) =
-            (cache::ClusterCache::new(), healing::Healing::new(), ledger::RecordWatch::default());
-        let member_objects = cluster::MemberObjects::new(client.clone(), healing.clone());
+            (cache::ClusterCache::new(), healing::Healing::new(), record_watch::RecordWatch::default());
+        let member_objects = members::MemberObjects::new(client.clone(), healing.clone());
         let (section, config) = (section.clone(), Arc::clone(config));
         let (users, controllers) = (users::Users::default(), Vec::new());
         Ok(Self {
@@ -110,10 +110,10 @@ impl Active {
         let here = (self.config.site.clone(), self.config.zones.clone());
         let policies = self.section.network_policy;
         let requests =
-            requests::answer(self.client.clone(), &self.section, Arc::clone(&registry), shutdown.clone());
+            snapshots::answer(self.client.clone(), &self.section, Arc::clone(&registry), shutdown.clone());
         let (client, member_objects, watcher_shutdown) =
             (self.client.clone(), self.member_objects.clone(), shutdown.clone());
-        let spec_watcher = declared::SpecWatcher::new(
+        let spec_watcher = spec_watcher::SpecWatcher::new(
             client,
             member_objects,
             Arc::clone(&registry),
@@ -123,8 +123,8 @@ impl Active {
         );
         let renewed = tokio::sync::Notify::new();
         let beside = async {
-            mesh::route_here(&self.client, &self.section, &self.config, &renewed).await;
-            let led = mesh::route_loop(&self.client, &self.section, &self.config, &renewed);
+            mesh_service::route_here(&self.client, &self.section, &self.config, &renewed).await;
+            let led = mesh_service::route_loop(&self.client, &self.section, &self.config, &renewed);
             let trust = site::trust(self.client.clone(), self.section.clone(), pki, &self.config.peers);
             let cache = self.cache.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
@@ -149,7 +149,7 @@ impl Platform for Active {
     fn host(&self, site: Site, _: &[FederationKey]) -> Arc<dyn Host> {
         let (section, client, cache) =
             (Arc::new(self.section.clone()), self.client.clone(), self.cache.clone());
-        site.shutdown.spawn_until(keepers::follow(client.clone(), self.section.clone(), site.clone()));
+        site.shutdown.spawn_until(standby::follow(client.clone(), self.section.clone(), site.clone()));
         let (member_objects, record_watch) = (self.member_objects.clone(), self.record_watch.clone());
         Arc::new(host::KubernetesHost {
             users: self.users.clone(),

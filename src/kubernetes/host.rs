@@ -8,12 +8,12 @@ use quorate_api::config::Kubernetes;
 use quorate_core::id::FederationKey;
 use quorate_link::shutdown::Shutdown;
 
-use crate::cache::ClusterCache;
-use crate::cluster::MemberObjects;
-use crate::ledger::RecordWatch;
+use crate::members::MemberObjects;
 use crate::records::SecretRecords;
 use crate::runtime::KubernetesRuntime;
 use crate::users::Users;
+use crate::watch::cache::ClusterCache;
+use crate::watch::record_watch::RecordWatch;
 
 /// See the module.
 pub(crate) struct KubernetesHost {

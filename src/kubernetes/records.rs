@@ -26,9 +26,9 @@ use quorate_link::shutdown::Shutdown;
 use tokio::sync::Mutex;
 
 use crate::client::refusal;
-use crate::cluster::MemberObjects;
-use crate::ledger::RecordWatch;
+use crate::members::MemberObjects;
 use crate::names::{self, MARK_KEY, RECORD_KEY};
+use crate::watch::record_watch::RecordWatch;
 
 /// The outcome of a write without an answer within this time is unknown.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -37,15 +37,15 @@ use quorate_link::repeats::Failing;
 use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
 
-use crate::cache::ClusterCache;
-use crate::check::CheckResult;
-use crate::cluster::{MemberObjects, Workload};
-use crate::front::ClientAccess;
+use crate::members::version_check::CheckResult;
+use crate::members::{MemberObjects, Workload};
 use crate::names::{self, MARK_KEY};
-use crate::objects::{has_other_supervisor, port};
-use crate::reach::PeerRouting;
-use crate::topology::{Topology, update};
-use crate::{folder, paths};
+use crate::network::client_access::ClientAccess;
+use crate::network::peer_routing::PeerRouting;
+use crate::network::topology::{Topology, update};
+use crate::objects::{has_other_supervisor, paths, port};
+use crate::secret_files;
+use crate::watch::cache::ClusterCache;
 
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.
 const RENEW_INTERVAL: Duration = Duration::from_mins(30);
@@ -111,7 +111,7 @@ impl KubernetesRuntime {
             addresses: Mutex::default(),
             applied: Mutex::default(),
             served: Mutex::default(),
-            validity: ValidityCache::new(),
+            validity: ValidityCache::default(),
             renewals: watch::Sender::new(0),
             trusts: Mutex::default(),
             written: watch::Sender::default(),
@@ -392,7 +392,7 @@ impl RuntimeState {
         text.push(b'\n');
         durable::write_file(&folder.join(options::FILE), &text, durable::PRIVATE)
             .map_err(|error| Fault::from_error(&error))?;
-        folder::read(&folder)
+        secret_files::read(&folder)
     }
 
     /// Applies everything that the pod of a slot needs, then its StatefulSet.
@@ -430,7 +430,7 @@ impl RuntimeState {
             return Ok(());
         }
         match self.member_objects.secret(&self.federation, &names::member(&self.slot_name(slot))).await? {
-            Some(secret) => folder::write(&folder, &secret),
+            Some(secret) => secret_files::write(&folder, &secret),
             None => Ok(()),
         }
     }
@@ -684,7 +684,7 @@ impl KubernetesRuntime {
         let name = secret.metadata.labels.as_ref().and_then(|labels| labels.get(names::MEMBER));
         let folder =
             shared.folder.join("members").join(name.ok_or_else(|| Fault::new("a Secret without a slot"))?);
-        folder::write(&folder, secret)?;
+        secret_files::write(&folder, secret)?;
         let path = folder.join(options::FILE);
         let member = Options::load(&path).map_err(|error| Fault::from_error(&error))?;
         let wanted = Supervised { uid: member.uid, slot: member.slot };

@@ -1,5 +1,10 @@
 //! The persistent data of a site's agent, in its own namespace: the site's roots, and the roots that it trusts.
 
+pub(crate) mod lease;
+pub(crate) mod mesh_service;
+pub(crate) mod root_store;
+pub(crate) mod standby;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +20,8 @@ use quorate_link::pki::{Announced, SitePki, SiteRoots};
 use quorate_link::repeats::Failing;
 use serde_json::json;
 
-use crate::{SiteSecret, folder, names};
+use crate::{names, secret_files};
+use root_store::SiteSecret;
 
 /// Interval of checks for roots of other sites.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -100,9 +106,9 @@ fn make(section: &Kubernetes, config: &SiteConfig) -> Result<Secret, Fault> {
     }
     let made = SitePki::init(&config.state_dir, config.site.as_str(), &config.trust_domain);
     made.map_err(|error| Fault::from_error(&error))?;
-    let mut data = folder::read(&config.state_dir)?;
+    let mut data = secret_files::read(&config.state_dir)?;
     data.retain(|file, _| file == SITE);
-    let own = folder::read(&roots(&config.state_dir))?;
+    let own = secret_files::read(&roots(&config.state_dir))?;
     data.extend(own.into_iter().filter(|(file, _)| SitePki::is_root(file)));
     let labels = BTreeMap::from([(names::MANAGED_BY, names::QUORATE), (names::KIND, "site")]);
     let labels = labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
@@ -131,8 +137,8 @@ fn unpack(state: &Path, secret: &Secret) -> Result<(), Fault> {
     let mut site = secret.clone();
     own.data.get_or_insert_default().retain(|file, _| SitePki::is_root(file));
     site.data.get_or_insert_default().retain(|file, _| file == SITE);
-    folder::write(state, &site)?;
-    folder::write(&roots(state), &own)
+    secret_files::write(state, &site)?;
+    secret_files::write(&roots(state), &own)
 }
 
 /// Publishes the site's roots for connections with other sites, and trusts the roots of others as they are added: from

@@ -1,5 +1,12 @@
 //! Watches objects without end, and logs each interruption once.
 
+pub(crate) mod cache;
+pub(crate) mod healing;
+pub mod index;
+pub(crate) mod pod_problems;
+pub(crate) mod record_watch;
+mod refusals;
+
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 

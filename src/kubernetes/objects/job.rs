@@ -11,8 +11,8 @@ use quorate_api::config::Kubernetes;
 use quorate_api::workload::Resources;
 use quorate_core::id::{Digest, Slot};
 
-use super::{Owner, set};
-use crate::{names, paths};
+use super::{Owner, paths, set};
+use crate::names;
 
 /// A check without a result ends after this time, and is created again.
 const CHECK_SECONDS: i64 = 600;

@@ -4,6 +4,7 @@ mod alias;
 mod budget;
 mod expose;
 mod job;
+pub(crate) mod paths;
 mod policy;
 mod secret;
 mod service;
@@ -21,7 +22,8 @@ pub(crate) use expose::{Port, exposing, services as exposing_services};
 pub(crate) use job::{check as check_job, restore as restore_job};
 pub(crate) use policy::members as members_policy;
 pub(crate) use secret::{client as client_secret, member as member_secret};
-pub use service::{clients, handed_over, member as member_service};
+pub use service::handed_over;
+pub(crate) use service::{clients, member as member_service};
 pub(crate) use set::{ETCD, has_other_supervisor, member as member_set};
 
 /// The federation that objects belong to.

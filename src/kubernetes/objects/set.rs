@@ -23,8 +23,8 @@ use quorate_core::id::{ObjectName, Slot};
 use quorate_core::membership::disruption::{BEGIN_MS, TOKEN_MS};
 
 use super::service::members;
-use super::{Owner, Port, port};
-use crate::{names, paths};
+use super::{Owner, Port, paths, port};
+use crate::names;
 
 /// The container with etcd and its supervisor.
 pub(crate) const ETCD: &str = "etcd";

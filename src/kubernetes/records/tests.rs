@@ -8,7 +8,7 @@ use quorate_core::id::{ObjectName, Uid};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::healing::Healing;
+use crate::watch::healing::Healing;
 
 /// An API server that implements Secrets, as far as records need it.
 #[derive(Clone, Default)]

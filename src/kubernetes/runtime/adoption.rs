@@ -5,8 +5,8 @@ use quorate_agent::fault::Fault;
 use quorate_link::options::{self, Options};
 
 use super::RuntimeState;
-use crate::cluster::Described;
-use crate::{folder, names};
+use crate::members::Described;
+use crate::{names, secret_files};
 
 impl RuntimeState {
     /// Copies the operator's Secret to the folder with the credentials, or removes that after the adoption.
@@ -16,7 +16,7 @@ impl RuntimeState {
         if described.peer_ca.is_some() || (described.valid() && self.external.active()) {
             let name = names::adopt(self.federation.name.as_str());
             let secret = self.member_objects.secret(&self.federation, &name).await?;
-            return secret.map_or(Ok(()), |secret| folder::write(&place, &secret));
+            return secret.map_or(Ok(()), |secret| secret_files::write(&place, &secret));
         }
         if (described.valid() || described.owner.is_none()) && place.exists() {
             std::fs::remove_dir_all(place).map_err(|error| Fault::from_error(&error))?;

@@ -15,9 +15,9 @@ use quorate_link::tls::provided::{Provided, former_roots};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{RECONCILE_RETRY, RuntimeState};
-use crate::cluster::Described;
-use crate::topology::{Certificate, update};
-use crate::{folder, names};
+use crate::members::Described;
+use crate::network::topology::{Certificate, update};
+use crate::{names, secret_files};
 
 /// Interval of checks for changed Secrets.
 const POLL_INTERVAL: Duration = Duration::from_mins(1);
@@ -53,7 +53,7 @@ impl RuntimeState {
                 last = (Some(name), self.member_objects.secret(&self.federation, name).await?);
             }
             let Some(secret) = &last.1 else { return Ok(Err(format!("there is no Secret {name}"))) };
-            let Some(text) = folder::text(secret, key) else {
+            let Some(text) = secret_files::text(secret, key) else {
                 return Ok(Err(format!("Secret {name} has no {key}")));
             };
             texts.push(text);
@@ -73,7 +73,7 @@ impl RuntimeState {
         }
         let secrets =
             self.member_objects.members(&self.federation).await.map_err(|error| Fault::from_error(&error))?;
-        let among = |secret| Provided::among(|name: &Path| folder::text(secret, name.to_str()?));
+        let among = |secret| Provided::among(|name: &Path| secret_files::text(secret, name.to_str()?));
         Ok(secrets
             .iter()
             .find_map(among)

@@ -22,8 +22,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::RuntimeState;
 use crate::client::refusal;
+use crate::members::image;
+use crate::names;
 use crate::objects::{self, Owner};
-use crate::{image, names, trouble};
+use crate::watch::pod_problems;
 
 /// How long one call waits for the restore, which goes on afterwards: less than an action of the controller may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -156,7 +158,7 @@ impl RuntimeState {
                 Some("Failed") => return Err(pod.as_ref().and_then(failure).unwrap_or_default()),
                 Some("Running") => ran = Clock::start(),
                 _ if ran.elapsed() > POD_START_TIMEOUT => {
-                    let why = pod.as_ref().and_then(trouble::of);
+                    let why = pod.as_ref().and_then(pod_problems::of);
                     return Err(why.unwrap_or_else(|| "no pod of it runs; see its events".to_owned()));
                 }
                 _ => {}

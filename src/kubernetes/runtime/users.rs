@@ -7,7 +7,7 @@ use quorate_agent::handle::Handle;
 use quorate_link::clock::Clock;
 
 use super::KubernetesRuntime;
-use crate::clients;
+use crate::network::client_secret;
 use crate::users::Users;
 use crate::users::reconcile::{Pass, Reconciler, Situation};
 
@@ -60,7 +60,7 @@ impl KubernetesRuntime {
                                 .scope
                                 .filter(|_| !published.gone)
                                 .map(|scope| (scope, published.status.epoch)),
-                            connection: clients::connection(&shared.folder),
+                            connection: client_secret::connection(&shared.folder),
                             has_leader,
                             authentication: (desired, published.status.authentication),
                             renewals: (requests, written),

@@ -19,8 +19,8 @@ use quorate_api::crd::user::EtcdUser;
 use quorate_core::id::FederationKey;
 
 use self::status::Problem;
-use crate::declared::SpecWatcher;
-use crate::index::{Changes, PAGE};
+use crate::resources::spec_watcher::SpecWatcher;
+use crate::watch::index::{Changes, PAGE};
 use crate::watch::{Namespaces, events_of};
 
 /// Interval of checks for users without a federation, and for the CRD.

@@ -22,7 +22,7 @@ use quorate_link::tls::EtcdTls;
 
 use super::secrets::{Issued, Secrets};
 use super::status::{self, Problem};
-use crate::cluster::MemberObjects;
+use crate::members::MemberObjects;
 use crate::names;
 use crate::objects::port;
 

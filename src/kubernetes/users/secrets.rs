@@ -12,9 +12,9 @@ use quorate_core::users::layout::{Connection, Credentials, Files, Layout};
 use quorate_link::pki;
 
 use super::status::Problem;
-use crate::cluster::MemberObjects;
+use crate::members::MemberObjects;
 use crate::objects::Owner;
-use crate::{folder, names};
+use crate::{names, secret_files};
 
 /// Cluster API sees only Secrets with this label.
 const CLUSTER_NAME: &str = "cluster.x-k8s.io/cluster-name";
@@ -64,7 +64,7 @@ impl<'a> Secrets<'a> {
 
     /// The credentials in them.
     pub(super) fn credentials(&self, layout: Layout) -> Credentials {
-        let mut all = self.own.iter().map(|secret| layout.read(|name| folder::text(secret, name)));
+        let mut all = self.own.iter().map(|secret| layout.read(|name| secret_files::text(secret, name)));
         all.find(|found| !found.username.is_empty()).unwrap_or_default()
     }
 

@@ -7,7 +7,7 @@ use quorate_core::id::FederationKey;
 use quorate_link::causes::chain;
 use serde_json::json;
 
-use crate::cluster::MemberObjects;
+use super::MemberObjects;
 use crate::names;
 use crate::objects::set::{STORAGE, requested};
 

@@ -12,9 +12,9 @@ use quorate_api::workload::Resources;
 use quorate_core::id::FederationKey;
 use serde_json::json;
 
+use super::MemberObjects;
+use super::volume::amount;
 use crate::client::refusal;
-use crate::cluster::MemberObjects;
-use crate::volume::amount;
 use crate::{names, objects};
 
 fn of_etcd(pod: Option<&PodSpec>) -> ResourceRequirements {

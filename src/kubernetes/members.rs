@@ -1,5 +1,10 @@
 //! Reads, applies and deletes the Kubernetes objects of a federation's members.
 
+pub(crate) mod image;
+mod resize;
+pub(crate) mod version_check;
+pub mod volume;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -29,9 +34,9 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::client::{refusal, resource};
-use crate::healing::Healing;
+use crate::names;
 use crate::objects::{self, Owner};
-use crate::{image, names};
+use crate::watch::healing::Healing;
 
 /// See the module; cheap to clone.
 #[derive(Clone)]

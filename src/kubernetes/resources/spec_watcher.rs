@@ -21,12 +21,12 @@ use quorate_link::shutdown::Shutdown;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 
+use super::events::Events;
+use super::status::{self, finalizer};
 use crate::client::resource;
-use crate::cluster::{MemberObjects, orphans};
-use crate::events::Events;
-use crate::index::PAGE;
+use crate::members::{MemberObjects, orphans};
 use crate::names;
-use crate::status::{self, finalizer};
+use crate::watch::index::PAGE;
 use crate::watch::{Namespaces, events_of};
 
 /// Number of attempts to write the finalizer, and the delay between them.

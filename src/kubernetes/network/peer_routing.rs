@@ -14,12 +14,12 @@ use quorate_core::id::{FederationKey, Slot};
 use quorate_link::clock::Clock;
 use tokio::sync::watch;
 
-use crate::cache::ClusterCache;
-use crate::cluster::MemberObjects;
-use crate::exposure::{self, AddressSources};
+use super::exposure::{self, AddressSources};
+use super::topology::{Topology, update};
+use crate::members::MemberObjects;
 use crate::names;
 use crate::objects::{self, Port};
-use crate::topology::{Topology, update};
+use crate::watch::cache::ClusterCache;
 
 /// Delay before host names of load balancers are resolved again, and failed writes are retried.
 const RECONCILE_RETRY: Duration = Duration::from_secs(10);

@@ -8,9 +8,9 @@ use quorate_api::config::Kubernetes;
 use quorate_core::id::{FederationKey, Slot};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::index::{Changes, Index};
+use super::index::{Changes, Index};
+use super::refusals::Refusals;
 use crate::names;
-use crate::refusals::Refusals;
 
 /// Federations that are reconciled at the same time.
 const AT_ONCE: usize = 32;
@@ -78,7 +78,7 @@ impl ClusterCache {
             return self.refusals.of(namespace, &set);
         };
         self.refusals.over(namespace, &set);
-        super::trouble::of(&pod)
+        super::pod_problems::of(&pod)
     }
 
     /// Watches quorate's objects in the configured namespaces, and the nodes if that is permitted, until dropped.
@@ -90,9 +90,9 @@ impl ClusterCache {
             }
         };
         let exposing = format!("{ours},{}={}", names::KIND, names::EXPOSURE);
-        let services = self.services.follow(super::client::apis(client, section), Some(&exposing));
-        let pods = self.pods.follow(super::client::apis(client, section), Some(&ours));
-        let refusals = self.refusals.follow(super::client::apis(client, section));
+        let services = self.services.follow(crate::client::apis(client, section), Some(&exposing));
+        let pods = self.pods.follow(crate::client::apis(client, section), Some(&ours));
+        let refusals = self.refusals.follow(crate::client::apis(client, section));
         futures::future::join4(services, pods, nodes, refusals).await;
     }
 }

@@ -9,9 +9,9 @@ use quorate_core::federation::observed::Version;
 use quorate_core::id::{FederationKey, SiteName};
 use quorate_core::reason::{Code, Reason};
 
-use crate::cluster::MemberObjects;
+use super::{MemberObjects, image};
 use crate::objects::{self, Owner};
-use crate::{image, trouble};
+use crate::watch::pod_problems;
 
 /// The result of a Job: the exact version, or why no member could be started with it.
 pub(crate) type CheckResult = Result<Version, Reason>;
@@ -46,14 +46,14 @@ impl MemberObjects {
         let job = objects::check_job(&owner, &described.section(site, section), version, &image);
         let name = job.name_any();
         let failed =
-            |error: kube::Error| unchecked(format!("Job {name}: {}", super::client::refusal(&error)));
+            |error: kube::Error| unchecked(format!("Job {name}: {}", crate::client::refusal(&error)));
         let pods = self.pods_of(federation, &job).await.map_err(failed)?;
         if let Some(found) = pods.iter().find_map(result) {
             return Ok(found);
         }
         self.start(federation, &job).await.map_err(failed)?;
         Err(unchecked(
-            pods.iter().find_map(trouble::of).unwrap_or_else(|| format!("Job {name} has no result")),
+            pods.iter().find_map(pod_problems::of).unwrap_or_else(|| format!("Job {name} has no result")),
         ))
     }
 

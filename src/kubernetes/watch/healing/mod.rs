@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 
 use self::objects::{ObjectKey, Objects, Strayed};
 use self::schedule::{Object, Schedule};
-use crate::index::PAGE;
+use super::index::PAGE;
 use crate::names;
 use crate::watch::events_of;
 
@@ -124,7 +124,7 @@ impl Healing {
             + 'static,
     {
         let config = watcher::Config::default().labels(&ours(more)).page_size(PAGE);
-        let apis = super::client::apis::<PartialObjectMeta<K>>(client, section).into_iter();
+        let apis = crate::client::apis::<PartialObjectMeta<K>>(client, section).into_iter();
         let all: Vec<_> = apis.map(|(_, api)| self.one(api, config.clone())).collect();
         future::join_all(all).map(drop).boxed()
     }

@@ -12,7 +12,7 @@ use quorate_link::repeats::Failing;
 use serde_json::json;
 use tokio::sync::Notify;
 
-use crate::lease::RESPONSE_TIMEOUT;
+use super::lease::RESPONSE_TIMEOUT;
 use crate::names;
 
 /// Interval of writes. With scope Cluster a policy protects the slice; elsewhere a change by others must not last long.

@@ -1,4 +1,4 @@
-//! Takes an etcd over from etcd-druid, or gives it back, as [`super::adoption`] decides.
+//! Takes an etcd over from etcd-druid, or gives it back, as [`crate::adoption`] decides.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,19 +11,20 @@ use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use quorate_agent::fault::Fault;
 use quorate_api::crd::{self, FederatedEtcd};
 use quorate_core::id::ClusterId;
-use quorate_kubernetes::cluster::MemberObjects;
-use quorate_kubernetes::{folder, names, objects};
+use quorate_kubernetes::members::MemberObjects;
+use quorate_kubernetes::{names, objects, secret_files};
 use quorate_link::etcd::{EtcdClient, convert};
 use quorate_link::pki::Pair;
 use quorate_link::tls::{EtcdTls, ExternalTls};
 use serde_json::{Value, json};
 
+use super::fence;
 use crate::adoption::{self, ADOPT, Act, DruidStatefulSet, REPLICAS};
 use crate::api::OPERATION;
 use crate::etcd::Pass;
 use crate::phase::Phase;
 use crate::refusal::{Refusal, Stop};
-use crate::{fence, report};
+use crate::report;
 
 /// On the old StatefulSet, from the point of no return on. The policy of the chart guards its spec then.
 const REPLACED: &str = "quorate.dev/replaced";
@@ -82,14 +83,15 @@ impl Pass<'_> {
         let reference = self.etcd.data.pointer(path).unwrap_or(&Value::Null);
         let (name, key) = (reference["name"].as_str(), reference["dataKey"].as_str().unwrap_or(key));
         let name = name.ok_or_else(|| refuse(format!("{} must be given", path[1..].replace('/', "."))))?;
-        let found = self.api::<Secret>().get_opt(name).await?.and_then(|secret| folder::text(&secret, key));
+        let found =
+            self.api::<Secret>().get_opt(name).await?.and_then(|secret| secret_files::text(&secret, key));
         found.ok_or_else(|| refuse(format!("there is no {key} in a Secret {name}")))
     }
 
     /// The certificate and the key of the authority whose root is the whole `bundle`.
     async fn authority(&self, bundle: &str) -> Result<(String, String), Stop> {
         let all = self.api::<Secret>().list(&ListParams::default().labels("name=ca-etcd-peer")).await?;
-        let pair = |secret| folder::text(secret, "ca.crt").zip(folder::text(secret, "ca.key"));
+        let pair = |secret| secret_files::text(secret, "ca.crt").zip(secret_files::text(secret, "ca.key"));
         let found = all.iter().filter_map(pair).find(|(root, _)| root.trim() == bundle.trim());
         found.ok_or_else(|| {
             refuse("no Secret ca-etcd-peer has the only root of the peers; complete the rotation of the authorities")
@@ -114,7 +116,7 @@ impl Pass<'_> {
         let place = self.seed.scratch.join(format!("{namespace}.{name}"));
         let client_files = Secret { data: Some(credentials), ..Secret::default() };
         let asked = async {
-            folder::write(&place, &client_files)?;
+            secret_files::write(&place, &client_files)?;
             let (roots, leaf) = (Some(place.join("ca.crt")), Some(Pair::at(&place, "client")));
             let tls = EtcdTls::external(ExternalTls { roots, leaf, unverified: false });
             let tls = tls.map_err(|error| Fault::from_error(&error))?;

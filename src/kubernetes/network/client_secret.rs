@@ -14,8 +14,8 @@ use quorate_link::pki::{Leaf, Pair, SitePki};
 use quorate_link::tls::EtcdTls;
 use quorate_link::tls::provided::{Provided, joined};
 
-use crate::cluster::MemberObjects;
-use crate::{folder, names, objects};
+use crate::members::MemberObjects;
+use crate::{names, objects, secret_files};
 
 /// The files of a Secret of type `kubernetes.io/tls`; `ca.crt` is a common convention.
 const CERTIFICATE: &str = "tls.crt";
@@ -32,7 +32,7 @@ pub(crate) async fn listed(
     federation: &FederationKey,
 ) -> Result<BTreeSet<String>, Fault> {
     let secret = member_objects.secret(federation, &names::client_secret(&federation.name)).await?;
-    let text = secret.and_then(|secret| folder::text(&secret, ENDPOINTS)).unwrap_or_default();
+    let text = secret.and_then(|secret| secret_files::text(&secret, ENDPOINTS)).unwrap_or_default();
     Ok(text.trim().split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect())
 }
 
@@ -50,7 +50,7 @@ pub(crate) async fn reconcile(
     let before = member_objects.secret(federation, &name).await?;
     if let Some(before) = before.as_ref().filter(|_| !here.join(KEY).exists()) {
         // Keep the key that an earlier agent created, so that applications do not need a new one.
-        folder::write(&here, before)?;
+        secret_files::write(&here, before)?;
     }
     let (pki, user, place) = (pki.clone(), name.clone(), here.clone());
     let list = endpoints.iter().map(String::as_str).collect::<Vec<_>>().join(",");
@@ -65,7 +65,7 @@ pub(crate) async fn reconcile(
         Ok(())
     });
     made.await.map_err(|error| Fault::from_error(&error))??;
-    let files = folder::read(&here)?;
+    let files = secret_files::read(&here)?;
     let known = |secret: &Secret| secret.data.as_ref() == Some(&files);
     if before.as_ref().is_some_and(known) {
         return Ok(());

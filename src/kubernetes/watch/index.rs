@@ -17,9 +17,9 @@ use quorate_core::id::FederationKey;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::pod_problems;
 use crate::names::{self, READY};
 use crate::objects::port;
-use crate::trouble;
 use crate::watch::events_of;
 
 /// Objects per page of a list.
@@ -113,7 +113,7 @@ impl Trim for Pod {
         let containers = fitted(containers.into_iter().filter_map(remote_port).collect());
         self.spec = Some(PodSpec { node_name, containers, ..PodSpec::default() });
         // The status of a pod that does not start is kept completely, since it contains the cause.
-        if trouble::of(self).is_none() {
+        if pod_problems::of(self).is_none() {
             let PodStatus { pod_ip, conditions, .. } = self.status.take().unwrap_or_default();
             let ready = |condition: &PodCondition| condition.type_ == READY;
             let conditions = conditions.map(|all| fitted(all.into_iter().filter(ready).collect()));

@@ -16,8 +16,8 @@ use quorate_api::config::Kubernetes;
 use quorate_core::id::Digest;
 use tokio::sync::watch;
 
-use crate::healing::Healing;
-use crate::index::PAGE;
+use super::healing::Healing;
+use super::index::PAGE;
 use crate::names::{self, RECORD_KEY};
 use crate::watch::events_of;
 
@@ -157,7 +157,7 @@ impl RecordWatch {
 
     /// Watches the records in the configured namespaces until dropped.
     pub(crate) async fn follow(&self, client: &Client, section: &Kubernetes, healing: &Healing) {
-        let apis = super::client::apis::<Secret>(client, section).into_iter();
+        let apis = crate::client::apis::<Secret>(client, section).into_iter();
         futures::future::join_all(apis.map(|(namespace, api)| self.one(namespace, api, healing))).await;
     }
 

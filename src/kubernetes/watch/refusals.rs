@@ -9,7 +9,7 @@ use kube::api::Api;
 use kube::runtime::watcher;
 use parking_lot::Mutex;
 
-use crate::index::{Changes, PAGE};
+use super::index::{Changes, PAGE};
 use crate::watch::events_of;
 
 /// The events of controllers that could not make the pod of a StatefulSet.

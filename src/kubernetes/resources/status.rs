@@ -14,9 +14,9 @@ use quorate_link::clock::Clock;
 use serde_json::json;
 use tokio::sync::watch;
 
+use super::events::{self, Events};
+use super::spec_watcher::is_another;
 use crate::client::now;
-use crate::declared::is_another;
-use crate::events::{self, Events};
 use crate::names;
 
 /// Changes within this time are combined.

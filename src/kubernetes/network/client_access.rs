@@ -19,11 +19,12 @@ use quorate_link::etcd::EtcdClient;
 use quorate_link::repeats::Repeats;
 use tokio::sync::watch;
 
-use crate::cache::ClusterCache;
-use crate::cluster::MemberObjects;
+use super::topology::{Certificate, Topology};
+use super::{client_secret, exposure, peer_routing};
+use crate::members::MemberObjects;
+use crate::names;
 use crate::objects::port;
-use crate::topology::{Certificate, Topology};
-use crate::{clients, exposure, names, reach};
+use crate::watch::cache::ClusterCache;
 
 /// Interval of checks of the applications' certificate; it is renewed at two thirds of its ninety days.
 const RENEW_INTERVAL: Duration = Duration::from_mins(30);
@@ -177,12 +178,12 @@ impl ClientAccess {
         let listed = done.secret.as_ref().map(|(_, names)| names.clone());
         let before = match listed {
             Some(names) => names,
-            None => clients::listed(&self.member_objects, &self.federation).await?,
+            None => client_secret::listed(&self.member_objects, &self.federation).await?,
         };
         let all = now.client_urls(&self.federation, &before);
         if done.secret.as_ref().is_none_or(|(at, names)| at.elapsed() >= RENEW_INTERVAL || *names != all) {
             let provided = now.certificate.provided().map(Arc::as_ref);
-            clients::reconcile(
+            client_secret::reconcile(
                 &self.member_objects,
                 &self.federation,
                 &self.site.pki.scoped(scope),
@@ -214,7 +215,7 @@ impl ClientAccess {
                 continue;
             }
             let mut admitted = endpoint.clone();
-            reach::admit(&self.site.config, &mut admitted.clients);
+            peer_routing::admit(&self.site.config, &mut admitted.clients);
             match self.probe_fallback(&admitted, &now.url(&self.federation, slot)).await {
                 Ok(()) => {
                     self.member_objects.add_fallback(&self.federation, &admitted).await?;
@@ -234,7 +235,7 @@ impl ClientAccess {
             let slot = &endpoint.slot;
             Fault::new(format!("{slot} has no address for clients within peerCIDRs and outside this host"))
         })?;
-        let tls = clients::identity(&self.folder)?;
+        let tls = client_secret::identity(&self.folder)?;
         let asked = async {
             let client = EtcdClient::connect_at(url, Some(&address.to_string()), &tls).await?;
             client.status().await

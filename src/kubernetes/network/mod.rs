@@ -1,0 +1,7 @@
+//! How members reach each other across sites, and how applications reach members (docs/design/networking.md).
+
+pub(crate) mod client_access;
+pub(crate) mod client_secret;
+mod exposure;
+pub(crate) mod peer_routing;
+pub(crate) mod topology;
