@@ -18,13 +18,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::{Stream, StreamExt as _, pin_mut};
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
+use quorate_backup::incoming::{Incoming, key};
+use quorate_backup::store::Store;
 use quorate_core::backup::{BackupJob, BackupState, Copies, Depth, Sets, Wanted};
 use quorate_core::id::{Epoch, FederationKey, FileId, Revision, SiteName, Uid};
 use quorate_core::reason::Reason;
-use quorate_link::backup::incoming::{Incoming, key};
 use quorate_link::clock::Clock;
 use quorate_link::durable;
-use quorate_link::store::Store;
 use quorate_snapshot::manifest::Entry;
 use quorate_snapshot::seal;
 use serde::{Deserialize, Serialize};
@@ -396,6 +396,6 @@ pub struct Offer {
     pub remove: bool,
 }
 
-pub(crate) fn fault(error: &quorate_link::backup::Error) -> Fault {
+pub(crate) fn fault(error: &quorate_backup::Error) -> Fault {
     Fault::from_error(error)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_agent::fault::Fault;
 use quorate_agent::local_backups::pack::Initial;
 use quorate_agent::ports::Variables;
-use quorate_link::backup::location::Location;
-use quorate_link::store::{Object, Store};
+use quorate_backup::location::Location;
+use quorate_backup::store::{Object, Store};
 
 use crate::bucket::Bucket;
 use crate::origin::{NewestBackup, named_final};

@@ -1,11 +1,10 @@
-//! What agent and member share: identity, mTLS, transport, the etcd client, stores for backups and telemetry,
+//! What agent and member share: identity, mTLS, transport, the etcd client and telemetry,
 //! and the options file of a supervisor.
 //!
 //! One module per adapter, each with its own `Error`. This crate decides nothing: it has no reconcile loop and no
 //! membership rules. Site names are `&str` and member ids `u64`, as in etcd and in the certificates.
 
 pub mod backoff;
-pub mod backup;
 pub mod causes;
 pub mod clock;
 pub mod durable;
@@ -19,7 +18,6 @@ pub mod options;
 pub mod pki;
 pub mod repeats;
 pub mod shutdown;
-pub mod store;
 pub mod telemetry;
 pub mod tls;
 pub mod transport;

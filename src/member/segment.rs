@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_api::member::SegmentPart;
-use quorate_link::backup::Error;
-use quorate_link::backup::changes::{Leases, since};
-use quorate_link::backup::full::{Identity, segment, willing};
+use quorate_backup::Error;
+use quorate_backup::changes::{Leases, since};
+use quorate_backup::full::{Identity, segment, willing};
 use quorate_link::causes::chain;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::options::Options;

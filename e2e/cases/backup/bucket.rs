@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::UserAddOptions;
+use quorate_backup::journal::{Journal, folder};
+use quorate_backup::store::Store;
 use quorate_core::backup::Moving;
 use quorate_core::condition::Status;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
+use quorate_harness::federation::TestFederation;
 use quorate_harness::sites::{THREE, WAIT_TIMEOUT, backup_folder, on_sites};
-use quorate_link::backup::journal::{Journal, folder};
 use quorate_link::clock::Clock;
-use quorate_link::store::Store;
 use quorate_snapshot::manifest::{self, Entry, Segment};
 
 use crate::support::operator::eventually;
 use crate::support::planned::{GAPS, apply, begin, end};
-use quorate_harness::federation::TestFederation;
 
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),

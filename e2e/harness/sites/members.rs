@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use quorate_backup::journal::Journal;
+use quorate_backup::store::Store;
 use quorate_core::condition::{MemberStatus, Status};
-use quorate_link::backup::journal::Journal;
 use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::pki::Root;
-use quorate_link::store::Store;
 use tokio::process::Command;
 
 use super::{FEDERATION, PACE, Sites, UP, WAIT_TIMEOUT, backup_folder, executes};

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser as _;
+use quorate_backup::location::created;
 use quorate_core::report::FederationReport;
 use quorate_harness::bare::{Bare, Timers};
 use quorate_harness::case::Minor;
@@ -16,7 +17,6 @@ use quorate_harness::process::Kind;
 use quorate_harness::programs::etcd;
 use quorate_harness::sites::{FEDERATION, Sites, UP};
 use quorate_harness::socket;
-use quorate_link::backup::location::created;
 use quorate_link::clock::Clock;
 use quorate_link::pki::{Pair, Root};
 use quorate_member::process::probe;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use quorate_backup::store::{canonical, self_contained};
 use quorate_core::id::{SiteName, Uid};
 use quorate_core::reason::{Code, Reason};
-use quorate_link::store::{canonical, self_contained};
 
 use crate::fault::Fault;
 use crate::ports::Variables;
@@ -26,6 +26,7 @@ pub(super) fn is_forbidden(fault: &Fault) -> bool {
 
 /// What the operator of a site permits to one namespace.
 pub struct Policy<'a> {
+    /// The namespace of the federation.
     pub namespace: &'a str,
     /// It has the keys of the site, and the backups of all federations.
     pub state_dir: &'a Path,

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future;
+use quorate_backup::journal::folder;
+use quorate_backup::store::Store;
 use quorate_core::backup::history::{self, Verdict};
 use quorate_core::backup::{Assignment, Depth, File, Schedule, Sets};
 use quorate_core::id::{FileId, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
-use quorate_link::backup::journal::folder;
 use quorate_link::clock::Clock;
-use quorate_link::store::Store;
 use tokio::sync::Notify;
 use uuid::Uuid;
 

@@ -2,11 +2,11 @@
 
 use futures::StreamExt as _;
 use jiff::Timestamp;
+use quorate_backup::incoming::{Incoming, key};
+use quorate_backup::location::created;
 use quorate_core::backup::{Reading, Round, Set};
 use quorate_core::comparison::is_small;
 use quorate_core::id::{FileId, Revision, Slot};
-use quorate_link::backup::incoming::{Incoming, key};
-use quorate_link::backup::location::created;
 use quorate_snapshot::manifest::{Entry, Hash, Kind, Segment, Served, Writer};
 
 use super::Backups;

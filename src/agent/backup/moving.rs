@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_backup::journal::{Journal, folder};
+use quorate_backup::store::{self, Store};
 use quorate_core::backup::{Assignment, Moving};
 use quorate_core::id::{Epoch, Uid};
 use quorate_link::backoff::Backoff;
-use quorate_link::backup::journal::{Journal, folder};
 use quorate_link::durable::sha256_hex;
-use quorate_link::store::{self, Store};
 use quorate_snapshot::manifest::{Checkpoint, Kind, live, retired};
 use serde_json::json;
 

@@ -1,9 +1,9 @@
 //! Opens the stores of a spec. In one that federations share, each gets only its own backups (rule I22): `spec.restore`
 //! can name any uid, so the label with namespace and name decides.
 
+use quorate_backup::store::Store;
 use quorate_core::backup::Assignment;
 use quorate_core::id::Uid;
-use quorate_link::store::Store;
 
 use super::{Backups, access, open};
 use crate::fault::Fault;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, future, stream};
+use quorate_backup::store::Store;
 use quorate_core::backup::earlier::STORE_TIMEOUT_MS;
 use quorate_core::backup::{Assignment, Earlier, Survey};
 use quorate_core::id::{Digest, Uid};
 use quorate_link::clock::Clock;
-use quorate_link::store::Store;
 
 use super::{Backups, access};
 use crate::fault::Fault;

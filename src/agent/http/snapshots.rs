@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use k8s_openapi::jiff::Timestamp;
+use jiff::Timestamp;
+use quorate_backup::journal::Journal;
 use quorate_core::backup::{self, Copies, Work};
 use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_core::controller::Published;
 use quorate_core::id::Revision;
 use quorate_core::report::SaveReport;
-use quorate_link::backup::journal::Journal;
 use quorate_snapshot::manifest::live;
 use serde::Serialize;
 use serde_json::json;

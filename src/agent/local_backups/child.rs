@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use quorate_link::store::is_meant;
+use quorate_backup::store::is_meant;
 use tokio::process::Command;
 
 use crate::fault::Fault;

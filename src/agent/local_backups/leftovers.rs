@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_backup::journal;
+use quorate_backup::store::Store;
 use quorate_core::backup::Earlier;
 use quorate_core::backup::earlier::{Leftover, evicted, expired};
 use quorate_core::id::{Epoch, FederationKey, ObjectName, Revision, Uid};
-use quorate_link::backup::journal;
 use quorate_link::clock::Clock;
-use quorate_link::store::Store;
 use tokio::sync::Mutex;
 
 use super::listing::{Label, labels};

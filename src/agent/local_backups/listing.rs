@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use quorate_backup::journal::folder;
+use quorate_backup::store::Store;
+use quorate_backup::work;
 use quorate_core::id::{Epoch, FederationKey, FileId, Revision, Uid};
-use quorate_link::backup::journal::folder;
-use quorate_link::backup::work;
-use quorate_link::store::Store;
 
 use crate::fault::Fault;
 

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use quorate_backup::journal::folder;
 use quorate_core::id::Uid;
-use quorate_link::backup::journal::folder;
 use serde::{Deserialize, Serialize};
 use tokio::fs::{self, File};
 use tokio::process::Command;

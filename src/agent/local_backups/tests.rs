@@ -1,7 +1,7 @@
 use futures::stream;
+use quorate_backup::full::Identity;
 use quorate_core::backup::{Assignment, FileState};
 use quorate_core::reason::Code;
-use quorate_link::backup::full::Identity;
 use quorate_snapshot::bolt::{Edit, Rows};
 use quorate_snapshot::manifest::{Kind, Segment};
 use quorate_snapshot::mvcc::Change;
@@ -136,7 +136,7 @@ async fn a_damaged_or_deleted_manifest_is_written_again_and_no_file_is_swept_mea
     std::fs::write(manifest.join(format!("{:020}.json", 2)), "{\"form").unwrap();
     open(&local_backups, UID).await;
     assert_eq!((local_backups.copies().last, problem(&local_backups)), (Revision(5), None));
-    quorate_link::backup::location::Location::open(&local_backups.path()).await.unwrap();
+    quorate_backup::location::Location::open(&local_backups.path()).await.unwrap();
 
     std::fs::remove_dir_all(&manifest).unwrap();
     open(&local_backups, UID).await;

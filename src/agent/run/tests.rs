@@ -3,14 +3,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::config::{SiteConfig, parse};
+use quorate_backup::journal::folder;
+use quorate_backup::store::Store;
 use quorate_core::controller::Sender;
 use quorate_core::id::{BootId, Epoch, FederationKey, FileId, ObjectName, Revision};
-use quorate_link::backup::journal::folder;
 use quorate_link::clock::Clock;
 use quorate_link::identity::Identity;
 use quorate_link::pki::{Leaf, SitePki};
 use quorate_link::shutdown::Shutdown;
-use quorate_link::store::Store;
 use quorate_link::tls::{Source, TlsStore, Trust};
 use quorate_link::transport::dial;
 

@@ -3,9 +3,8 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use quorate_link::backup::remote::Meter;
-
 use indicatif::{ProgressBar, ProgressStyle};
+use quorate_backup::remote::Meter;
 
 /// A spinner on stderr; it is cleared when dropped.
 #[derive(Debug)]

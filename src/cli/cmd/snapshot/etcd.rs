@@ -4,11 +4,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_backup::store;
 use quorate_link::etcd::client::Status;
 use quorate_link::etcd::{self, EtcdClient};
 use quorate_link::pki::Pair;
 use quorate_link::tls::{EtcdTls, ExternalTls};
-use quorate_link::{backup, store};
 
 use super::source::room;
 use crate::cmd::client_urls::endpoints;
@@ -156,25 +156,28 @@ fn is_untrusted(error: &store::Error) -> bool {
 }
 
 /// The failure for an error of a backup, with its exit code and hint.
-pub(super) fn failed(error: backup::Error) -> Failure {
+pub(super) fn failed(error: quorate_backup::Error) -> Failure {
     use etcd::Error::{Auth, Unreachable};
     let (exit, hint) = match &error {
-        backup::Error::Io { name, source } if source.kind() == ErrorKind::StorageFull => {
+        quorate_backup::Error::Io { name, source } if source.kind() == ErrorKind::StorageFull => {
             (Exit::Usage, Some(room(Path::new(name), 0)))
         }
-        backup::Error::Etcd { error: error @ (Auth { .. } | Unreachable { refused: true, .. }), .. } => {
-            (exit(error), Some(hint(Some(error)).to_owned()))
-        }
-        backup::Error::Etcd { error, .. } => (exit(error), None),
-        backup::Error::Store(store::Error::InUse { .. }) | backup::Error::Taken { .. } => {
+        quorate_backup::Error::Etcd {
+            error: error @ (Auth { .. } | Unreachable { refused: true, .. }),
+            ..
+        } => (exit(error), Some(hint(Some(error)).to_owned())),
+        quorate_backup::Error::Etcd { error, .. } => (exit(error), None),
+        quorate_backup::Error::Store(store::Error::InUse { .. }) | quorate_backup::Error::Taken { .. } => {
             (Exit::Unsafe, None)
         }
-        backup::Error::Store(store::Error::Unreadable { source, .. }) => {
+        quorate_backup::Error::Store(store::Error::Unreadable { source, .. }) => {
             let denied = source.kind() == ErrorKind::PermissionDenied;
             (Exit::Usage, denied.then(|| "run this as the user who owns it".to_owned()))
         }
-        backup::Error::Store(error) if is_untrusted(error) => (Exit::Unreachable, Some(AUTHORITY.to_owned())),
-        backup::Error::Store(_) => (Exit::Unreachable, None),
+        quorate_backup::Error::Store(error) if is_untrusted(error) => {
+            (Exit::Unreachable, Some(AUTHORITY.to_owned()))
+        }
+        quorate_backup::Error::Store(_) => (Exit::Unreachable, None),
         _ => (Exit::Usage, None),
     };
     let failure = Failure::new(exit, error);

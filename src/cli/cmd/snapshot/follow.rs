@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::{FutureExt as _, future};
-use quorate_link::backup::follow::{Follow, Pace, WriteOutcome};
+use quorate_backup::follow::{Follow, Pace, WriteOutcome};
 use quorate_snapshot::manifest::Entry;
 
 use super::etcd::{Member, failed};
@@ -77,7 +77,7 @@ pub(super) async fn run(args: Args) -> Outcome {
                     eprintln!("{why}; starting over with a full snapshot");
                     break;
                 }
-                Err(error @ quorate_link::backup::Error::Etcd { .. }) if !over => {
+                Err(error @ quorate_backup::Error::Etcd { .. }) if !over => {
                     eprintln!("{error}; retrying");
                     tokio::time::sleep(PAUSE).await;
                     if let Ok(again) = follow.changes().await {

@@ -3,10 +3,10 @@
 use std::io::{self, Seek as _};
 use std::process::ExitCode;
 
-use quorate_link::backup::remote::Writer;
-use quorate_link::backup::{Error, work};
+use quorate_backup::remote::Writer;
+use quorate_backup::store::{Object, Store};
+use quorate_backup::{Error, work};
 use quorate_link::clock::Clock;
-use quorate_link::store::{Object, Store};
 use quorate_snapshot::artefact::{Name, gzip};
 use quorate_snapshot::chain::Chain;
 use quorate_snapshot::inspect::inspect;

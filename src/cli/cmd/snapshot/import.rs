@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use quorate_link::backup::full::Identity;
-use quorate_link::backup::import::import;
-use quorate_link::backup::location::Location;
-use quorate_link::backup::remote::Meter;
+use quorate_backup::full::Identity;
+use quorate_backup::import::import;
+use quorate_backup::location::Location;
+use quorate_backup::remote::Meter;
 use quorate_link::durable::sha256_hex;
 use uuid::Uuid;
 

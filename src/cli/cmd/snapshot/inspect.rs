@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use quorate_link::backup::location;
-use quorate_link::backup::remote::Meter;
+use quorate_backup::location;
+use quorate_backup::remote::Meter;
 use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::inspect::{Facts, inspect};
 use serde_json::json;

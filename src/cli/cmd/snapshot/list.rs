@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use jiff::Timestamp;
-use quorate_link::backup::location::{Location, Other};
+use quorate_backup::location::{Location, Other};
 use serde_json::json;
 
 use super::etcd::failed;

@@ -65,6 +65,6 @@ pub(super) async fn run(args: Args) -> Outcome {
         Sub::HandOver(args) => hand_over::run(args).await,
         Sub::Prune(args) => prune::run(args).await,
     };
-    quorate_link::store::settled().await;
+    quorate_backup::store::settled().await;
     outcome
 }

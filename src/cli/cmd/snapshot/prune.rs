@@ -4,12 +4,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use quorate_link::backup::full::Identity;
-use quorate_link::backup::journal::Journal;
-use quorate_link::backup::location::Location;
-use quorate_link::backup::prune::{Expired, Prune};
-use quorate_link::backup::remote::Meter;
-use quorate_link::store::Store;
+use quorate_backup::full::Identity;
+use quorate_backup::journal::Journal;
+use quorate_backup::location::Location;
+use quorate_backup::prune::{Expired, Prune};
+use quorate_backup::remote::Meter;
+use quorate_backup::store::Store;
 use quorate_snapshot::catalogue::{RestorePoint, plans};
 use quorate_snapshot::retention::Keep;
 use serde_json::json;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use quorate_link::backup::full::{self, Alone, Identity, Saved};
-use quorate_link::backup::journal::{Journal, folder};
-use quorate_link::store::Store;
+use quorate_backup::full::{self, Alone, Identity, Saved};
+use quorate_backup::journal::{Journal, folder};
+use quorate_backup::store::Store;
 use serde_json::json;
 
 use super::etcd::{Member, failed};
@@ -92,7 +92,7 @@ pub(super) async fn to_write(place: &str, identity: &Identity) -> Result<Store, 
 /// Identifies an etcd that has no federation by its cluster id.
 pub(super) async fn identity(client: &quorate_link::etcd::EtcdClient) -> Result<Identity, Failure> {
     let status = client.status().await.map_err(|error| {
-        failed(quorate_link::backup::Error::Etcd { endpoint: client.endpoint().to_owned(), error })
+        failed(quorate_backup::Error::Etcd { endpoint: client.endpoint().to_owned(), error })
     })?;
     let host = rustix::system::uname();
     Ok(Identity::of(status.header.cluster_id, host.nodename().to_string_lossy().into_owned()))

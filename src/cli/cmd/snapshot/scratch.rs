@@ -4,8 +4,8 @@ use std::fs::File;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_backup::remote::Meter;
 use quorate_core::comparison::is_small;
-use quorate_link::backup::remote::Meter;
 use quorate_link::clock::Clock;
 use quorate_snapshot::Error;
 use quorate_snapshot::chain::{Built, Chain};

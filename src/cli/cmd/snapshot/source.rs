@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::Timestamp;
-use quorate_link::backup::location::{self, Location, Other};
-use quorate_link::backup::remote::Meter;
-use quorate_link::backup::work;
+use quorate_backup::location::{self, Location, Other};
+use quorate_backup::remote::Meter;
+use quorate_backup::work;
 use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::chain::{Built, Chain};
 use quorate_snapshot::inspect::{Facts, inspect};

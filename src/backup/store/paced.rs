@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::clock::Clock;
+use quorate_link::clock::Clock;
 
 /// Bytes that are written at once: a tenth of a second for a slow disk.
 const AT_ONCE: usize = 4 << 20;

@@ -7,11 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_link::backup::full::to_file;
+use quorate_backup::full::to_file;
 use quorate_link::etcd::EtcdClient;
-use quorate_snapshot::inspect::inspect;
-
 use quorate_plain_etcd::Etcd;
+use quorate_snapshot::inspect::inspect;
 
 /// Of 1 MB each: more than the 64 MiB from which on the file is read.
 const KEYS: usize = 90;

@@ -2,9 +2,9 @@
 
 use aws_lc_rs::digest::{Context, SHA256};
 
-use super::Error;
-use super::full::{FileInfo, found};
-use super::journal::folder;
+use crate::Error;
+use crate::full::{FileInfo, found};
+use crate::journal::folder;
 use crate::store::{Store, Upload};
 
 /// See the module. The file becomes visible when it is finished; dropped before, it is aborted.

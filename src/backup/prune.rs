@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use quorate_snapshot::manifest::{Entry, Kind, Retire, Verify, live, retired};
 use quorate_snapshot::retention::{Keep, retire};
 
-use super::Error;
-use super::full::Identity;
-use super::journal::{Journal, folder};
-use super::location::created;
+use crate::Error;
+use crate::full::Identity;
+use crate::journal::{Journal, folder};
+use crate::location::created;
 use crate::store::Store;
 
 /// The number of manifest entries between two checkpoints (docs/design/backup.md).

@@ -13,8 +13,9 @@ pub mod location;
 mod plain;
 pub mod prune;
 pub mod remote;
+pub mod store;
 
-use crate::{etcd, store};
+use quorate_link::etcd;
 
 /// Why a backup was not made or cannot be read.
 #[derive(Debug, thiserror::Error)]

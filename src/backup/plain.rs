@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::civil::{Date, Time};
+use quorate_link::causes::chain;
 use quorate_snapshot::artefact::{Artefact, Bytes, beside};
 use quorate_snapshot::catalogue::{Listed, by_etcd};
 use quorate_snapshot::inspect::{Summary, summary};
 
-use super::{remote, work};
-use crate::causes::chain;
 use crate::store::{self, Object, Store};
+use crate::{remote, work};
 
 /// The number of files that are read, the newest first: a packed one has to be unpacked for that.
 const FILES: usize = 1_000;
@@ -29,15 +29,15 @@ pub struct Other {
 
 /// The files at a location without a backup in a known layout.
 #[derive(Debug, Default)]
-pub(super) struct PlainFiles {
+pub(crate) struct PlainFiles {
     /// By folder; if a folder has snapshots of several etcd clusters, by the newest file of each.
-    pub(super) backups: BTreeMap<String, Vec<Listed>>,
+    pub(crate) backups: BTreeMap<String, Vec<Listed>>,
     /// All other files.
-    pub(super) others: Vec<Other>,
+    pub(crate) others: Vec<Other>,
 }
 
 /// Reads the metadata of each file.
-pub(super) async fn examine(store: &Store, objects: &[Object]) -> PlainFiles {
+pub(crate) async fn examine(store: &Store, objects: &[Object]) -> PlainFiles {
     let mut found = PlainFiles::default();
     let mut folders = BTreeMap::<_, Vec<_>>::new();
     for (object, created) in newest(objects) {

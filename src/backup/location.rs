@@ -5,7 +5,6 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::store::{self, Object, Store, Survey};
 use jiff::Timestamp;
 use quorate_snapshot::artefact::{Artefact, Name};
 use quorate_snapshot::catalogue::{Listed, Plan, RestorePoint, plans};
@@ -13,10 +12,11 @@ use quorate_snapshot::chain::Chain;
 use quorate_snapshot::manifest::{Entry, Segment, live};
 use quorate_snapshot::restore::Refused;
 
-use super::journal::Journal;
-pub use super::plain::Other;
-use super::remote::{Meter, Metered};
-use super::{Error, plain, remote, work};
+use crate::journal::Journal;
+pub use crate::plain::Other;
+use crate::remote::{self, Meter, Metered};
+use crate::store::{self, Object, Store, Survey};
+use crate::{Error, plain, work};
 
 /// The backups at one location.
 pub struct Location {
@@ -91,7 +91,7 @@ impl Location {
     }
 
     /// Opens one file.
-    pub(super) async fn artefact(&self, file: &Listed, meter: &Arc<dyn Meter>) -> Result<Artefact, Error> {
+    pub(crate) async fn artefact(&self, file: &Listed, meter: &Arc<dyn Meter>) -> Result<Artefact, Error> {
         let inner = remote::open(&self.store, &file.key, file.size).await?;
         let bytes = Arc::new(Metered { inner, meter: Arc::clone(meter) });
         let key = file.key.clone();

@@ -6,18 +6,18 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::etcd::EtcdClient;
-use crate::etcd::client::Status;
-use crate::etcd::history::{Changes, WatchMessage};
-use crate::etcd::remembered::Compactions;
-use crate::store::Store;
+use quorate_link::etcd::EtcdClient;
+use quorate_link::etcd::client::Status;
+use quorate_link::etcd::history::{Changes, WatchMessage};
+use quorate_link::etcd::remembered::Compactions;
 use quorate_snapshot::manifest::{Break, Entry, Hash, Kind};
 use quorate_snapshot::segment::Kind as Content;
 
-use super::Error;
-use super::changes::{Leases, Rows};
-use super::full::{Identity, asked, found, hash, to_store};
-use super::journal::Journal;
+use crate::Error;
+use crate::changes::{Leases, Rows};
+use crate::full::{Identity, asked, found, hash, to_store};
+use crate::journal::Journal;
+use crate::store::Store;
 
 /// How long a backup that is stopped waits for the changes that etcd has acknowledged and not sent yet.
 const CATCH_UP: Duration = Duration::from_secs(10);
@@ -140,7 +140,7 @@ impl<'a> Follow<'a> {
                     return self.broken("Compacted", &format!("compacted at {at}"), &status).await;
                 }
                 WatchMessage::Ended(why) => {
-                    let source = crate::etcd::Error::Unreachable { message: why, refused: false };
+                    let source = quorate_link::etcd::Error::Unreachable { message: why, refused: false };
                     return asked(self.client, Err(source));
                 }
             }

@@ -9,12 +9,12 @@ use quorate_snapshot::inspect::skim;
 use quorate_snapshot::manifest::{self, Entry, Kind};
 use quorate_snapshot::segment::{DeltaWriter, FullWriter, Header, Kind as Content, Written};
 
-use super::full::{Identity, found};
-use super::journal::Journal;
-use super::location::Location;
-use super::remote::{Meter, Writer};
-use super::{Error, work};
+use crate::full::{Identity, found};
+use crate::journal::Journal;
+use crate::location::Location;
+use crate::remote::{Meter, Writer};
 use crate::store::Store;
+use crate::{Error, work};
 
 /// Adds every file of a backup to a store, in order. The store must not contain a backup of this identity yet.
 pub async fn import(

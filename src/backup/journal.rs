@@ -1,11 +1,11 @@
 //! The manifest of a backup: entries that are created and never changed, each with the hash of the previous one.
 
-use crate::durable::sha256_hex;
-use crate::store::Store;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_link::durable::sha256_hex;
 use quorate_snapshot::manifest::{Checkpoint, Entry, FORMAT, Kind, Prev};
 
-use super::Error;
+use crate::Error;
+use crate::store::Store;
 
 /// Entries that are read at the same time.
 const PARALLEL: usize = 16;
@@ -218,7 +218,7 @@ mod tests {
     use quorate_snapshot::manifest::{Retire, Segment, Verify, live, verified};
 
     use super::*;
-    use crate::backup::full::Identity;
+    use crate::full::Identity;
 
     fn full(identity: &Identity, id: &str) -> Entry {
         let segment = Segment {

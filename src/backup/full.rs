@@ -5,12 +5,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use crate::clock::Clock;
-use crate::etcd::EtcdClient;
-use crate::etcd::client::Status;
-use crate::store::Store;
 use jiff::Timestamp;
 use quorate_core::comparison::is_small;
+use quorate_link::clock::Clock;
+use quorate_link::etcd::EtcdClient;
+use quorate_link::etcd::client::Status;
 use quorate_snapshot::artefact::Bytes;
 use quorate_snapshot::bolt::Meta;
 use quorate_snapshot::inspect::skim;
@@ -20,10 +19,11 @@ use quorate_snapshot::segment::{Footer, FullWriter, Header, Kind as Content, Seg
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use super::changes::Leases;
-use super::incoming::key;
-use super::journal::{Journal, folder};
-use super::{Error, remote, work};
+use crate::changes::Leases;
+use crate::incoming::key;
+use crate::journal::{Journal, folder};
+use crate::store::Store;
+use crate::{Error, remote, work};
 
 /// Parts that are buffered between the connection and the writer, each of 32 KiB.
 const SENT: usize = 64;
@@ -51,14 +51,14 @@ impl Identity {
     }
 
     /// The id of a new backup file, its key in the folder of the federation, and its key in the store.
-    pub(super) fn segment(&self) -> (String, String, String) {
+    pub(crate) fn segment(&self) -> (String, String, String) {
         let id = random().to_string();
         let key = key(&id);
         let place = format!("{}/{key}", folder(&self.federation.to_string()));
         (id, key, place)
     }
 
-    pub(super) fn header(&self, kind: Content, cluster_id: u64, page_size: u32) -> Header {
+    pub(crate) fn header(&self, kind: Content, cluster_id: u64, page_size: u32) -> Header {
         let federation = self.federation.into_bytes();
         Header { kind, federation, epoch: self.epoch, cluster_id, page_size }
     }
@@ -92,12 +92,15 @@ impl Identity {
     }
 }
 
-pub(super) fn random() -> Uuid {
+pub(crate) fn random() -> Uuid {
     uuid::Builder::from_random_bytes(rand::random()).into_uuid()
 }
 
 /// Adds the endpoint of the etcd to an error.
-pub(super) fn asked<T>(client: &EtcdClient, answer: Result<T, crate::etcd::Error>) -> Result<T, Error> {
+pub(crate) fn asked<T>(
+    client: &EtcdClient,
+    answer: Result<T, quorate_link::etcd::Error>,
+) -> Result<T, Error> {
     answer.map_err(|error| Error::Etcd { endpoint: client.endpoint().to_owned(), error })
 }
 
@@ -356,7 +359,7 @@ impl FileInfo {
 
 /// The hash of the live etcd at a revision; none if it does not return one, since a backup is valid without. A large
 /// etcd is not asked: it would apply no write meanwhile.
-pub(super) async fn hash(client: &EtcdClient, revision: u64, status: &Status) -> Option<Hash> {
+pub(crate) async fn hash(client: &EtcdClient, revision: u64, status: &Status) -> Option<Hash> {
     if !u64::try_from(status.db_size).is_ok_and(is_small) {
         return None;
     }

@@ -37,7 +37,7 @@ struct Read {
 
 /// Whether an etcd has a file open. etcd writes wherever its database has free pages, so data that are read meanwhile
 /// are not consistent. As long as the file is open here, no etcd opens it.
-pub(super) fn in_use(file: &File) -> bool {
+pub(crate) fn in_use(file: &File) -> bool {
     // A file system without locks reports nothing.
     flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
 }
@@ -110,9 +110,9 @@ pub trait Meter: Send + Sync {
 }
 
 /// Reports everything that is read to a meter.
-pub(super) struct Metered {
-    pub(super) inner: Bytes,
-    pub(super) meter: Arc<dyn Meter>,
+pub(crate) struct Metered {
+    pub(crate) inner: Bytes,
+    pub(crate) meter: Arc<dyn Meter>,
 }
 
 impl Source for Metered {

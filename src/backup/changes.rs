@@ -5,42 +5,42 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
+use quorate_link::etcd::EtcdClient;
+use quorate_link::etcd::database::{Moment, Pages};
+use quorate_link::etcd::history::{Event, WatchMessage};
 use quorate_snapshot::bolt::{Db, Source as _};
 use quorate_snapshot::inspect::Member;
 use quorate_snapshot::mvcc::{self, Change, Revision};
 use quorate_snapshot::segment::{DeltaWriter, Header, Kind as Content, Lease, Sidecar, Written};
 
-use super::full::{Identity, asked};
-use super::{Error, work};
-use crate::etcd::EtcdClient;
-use crate::etcd::database::{Moment, Pages};
-use crate::etcd::history::{Event, WatchMessage};
+use crate::full::{Identity, asked};
+use crate::{Error, work};
 
 /// More revisions or leases are read from the database itself. A watch would make etcd read all revisions at once,
 /// under a lock that blocks every write, and each lease needs a request that etcd forwards to its leader.
 const FEW: usize = 10_000;
 
 /// The rows of an incremental backup: all changes after a revision.
-pub(super) struct Rows<W> {
+pub(crate) struct Rows<W> {
     writer: DeltaWriter<W>,
     /// The last revision so far, and the ordinal of its last change.
-    pub(super) revision: u64,
+    pub(crate) revision: u64,
     sub: u64,
     /// Whether that revision is complete: etcd sends a large one in several parts.
-    pub(super) whole: bool,
+    pub(crate) whole: bool,
 }
 
 impl<W: Write> Rows<W> {
-    pub(super) fn new(out: W, header: &Header, after: u64) -> Result<Self, quorate_snapshot::Error> {
+    pub(crate) fn new(out: W, header: &Header, after: u64) -> Result<Self, quorate_snapshot::Error> {
         Ok(Self { writer: DeltaWriter::new(out, header)?, revision: after, sub: 0, whole: true })
     }
 
     /// Bytes so far, before compression.
-    pub(super) fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.writer.length()
     }
 
-    pub(super) fn add(&mut self, events: &[Event], last: bool) -> Result<(), quorate_snapshot::Error> {
+    pub(crate) fn add(&mut self, events: &[Event], last: bool) -> Result<(), quorate_snapshot::Error> {
         self.whole = last;
         for event in events {
             let main = event.mod_revision.cast_unsigned();
@@ -69,7 +69,7 @@ impl<W: Write> Rows<W> {
         Ok(Ok((self, leases)))
     }
 
-    pub(super) fn finish(
+    pub(crate) fn finish(
         self,
         sidecar: &Sidecar,
         compacted: i64,
@@ -97,7 +97,7 @@ impl Leases {
     }
 
     /// Collects the metadata beside the data: leases, auth revision and members.
-    pub(super) async fn sidecar(&mut self, client: &EtcdClient) -> Result<Sidecar, Error> {
+    pub(crate) async fn sidecar(&mut self, client: &EtcdClient) -> Result<Sidecar, Error> {
         let ids: BTreeSet<_> = asked(client, client.leases().await)?.into_iter().collect();
         // An expiring lease may leave the list before its keys are deleted. The later barrier covers that.
         let rev = asked(client, client.barrier().await)?.cast_unsigned();
@@ -200,7 +200,7 @@ pub async fn since_of<W: Write + Send + 'static>(
                     return Err(gap(format!("etcd was compacted at revision {at}")));
                 }
                 Ok(WatchMessage::Ended(message)) => {
-                    crate::etcd::Error::Unreachable { message, refused: false }
+                    quorate_link::etcd::Error::Unreachable { message, refused: false }
                 }
                 Err(error) => error,
             };
