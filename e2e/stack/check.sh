@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# check.sh [NAME...] [OPTION...]: the unit tests in the library of the decisions (src/core), and in that of every other
+# check.sh [NAME...] [OPTION...]: the unit tests of the decisions (src/core, src/sim), and those in the library of every other
 # crate with uncommitted changes. It starts no agent and needs no root. NAME and the options select tests, as in nextest.
 # The last line on stdout is JSON.
 # shellcheck source=e2e/stack/lib.sh
@@ -10,9 +10,9 @@ export PATH="$tools:$PATH"
 cd "$root"
 target=$(target_dir)
 
-packages=(-p quorate-core)
+packages=(-p quorate-core -p quorate-sim)
 for manifest in {src/*,e2e/*,demo}/Cargo.toml; do
-  [[ $manifest != src/core/* && -n $(git status --porcelain -- "$(dirname "$manifest")") ]] || continue
+  [[ $manifest != src/core/* && $manifest != src/sim/* && -n $(git status --porcelain -- "$(dirname "$manifest")") ]] || continue
   packages+=(-p "$(sed -n '0,/^name = /s/^name = "\(.*\)"/\1/p' "$manifest")")
 done
 say "check: ${packages[*]}"

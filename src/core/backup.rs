@@ -12,7 +12,7 @@ mod saver;
 mod schedule;
 mod sets;
 mod state;
-pub(crate) mod status;
+pub mod status;
 #[cfg(test)]
 mod tests;
 

@@ -35,8 +35,6 @@ pub mod restart;
 pub mod returned;
 pub mod rotation;
 pub mod served;
-#[cfg(feature = "sim")]
-pub mod sim;
 pub mod timing;
 pub mod trust;
 pub mod users;

@@ -183,6 +183,3 @@ impl Demand {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -12,11 +12,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use quorate_core::sim::etcd::Refusal;
-use quorate_core::sim::rng::Rng;
 use quorate_harness::case::{Case, Cases, Minor, Outcome};
 use quorate_harness::programs::etcd;
 use quorate_harness::sites::without_sites;
+use quorate_sim::etcd::Refusal;
+use quorate_sim::rng::Rng;
 
 use pair::Pair;
 use sequence::Op;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use quorate_core::id::{MemberId, PeerUrl};
-use quorate_core::sim::etcd::{Answer, At, Cluster, Refusal, Request};
-use quorate_core::sim::rng::Rng;
 use quorate_harness::sites::WAIT_TIMEOUT;
 use quorate_link::clock::Clock;
+use quorate_sim::etcd::{Answer, At, Cluster, Refusal, Request};
+use quorate_sim::rng::Rng;
 use serde_json::json;
 
 use super::real::Etcd;

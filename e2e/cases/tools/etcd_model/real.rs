@@ -6,10 +6,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_core::sim::etcd::Refusal;
 use quorate_harness::sites::WAIT_TIMEOUT;
 use quorate_link::clock::Clock;
 use quorate_plain_etcd::{Flags, free_port};
+use quorate_sim::etcd::Refusal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_core::sim::rng::Rng;
+use quorate_sim::rng::Rng;
 
 /// The target of an operation. It is selected when the operation is carried out, in the same way on both sides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,99 @@
+//! The loss of a majority in the middle of a change, and the recovery that the operator starts.
+
+use quorate_core::federation::member::{Grant, Left};
+use quorate_core::federation::spec::{RestoreMode, RestoreSpec, Spec};
+use quorate_core::id::{Confirmed, Index, Term};
+use quorate_core::membership::quorum::quorum;
+
+use crate::rng::Rng;
+use crate::site::Cr;
+use crate::world::{Event, World};
+
+impl World {
+    /// Whether the voters are not the desired number: a change is under way.
+    fn changes(&self) -> bool {
+        let desired = self.scenario.current.as_ref().map(|cr| cr.layout.voters());
+        self.truth.conf.as_ref().is_some_and(|conf| Some(conf.voter_count()) != desired)
+    }
+
+    /// The user moves all members of one site to another one. While there is a voter more, just too many disks are lost.
+    pub(crate) fn disaster(&mut self, rng: &mut Rng) -> Result<(), &'static str> {
+        // What the operator goes back to, if a remedy asks for that.
+        self.scenario.first = self.scenario.current.clone();
+        let moved = self.edit_spec(|spec| {
+            let zone = quorate_core::id::ZoneName::new("moved").ok();
+            if let Some(cluster) = spec.clusters.first_mut() {
+                cluster.zones.get_or_insert_default().splice(..0, zone);
+                cluster
+                    .zones
+                    .iter_mut()
+                    .for_each(|zones| zones.truncate(cluster.members.unwrap_or(1) as usize));
+            }
+        });
+        if !moved {
+            return Ok(());
+        }
+        self.announce("Disaster");
+        self.until("a voter more", Self::changes)?;
+        self.run_until(self.now + rng.below(4_000));
+        let Some(conf) = self.truth.conf.clone() else { return Ok(()) };
+        let mut voters: Vec<_> = conf.voters().collect();
+        while voters.len() >= quorum(conf.voter_count()) && voters.len() > 1 {
+            let at = voters.remove(usize::try_from(rng.below(voters.len() as u64)).unwrap_or(0));
+            self.lose_disk_of(at);
+        }
+        if rng.chance(50) {
+            (0..self.sites.len()).for_each(|s| self.restart_agent(s, 1_000));
+        }
+        Ok(())
+    }
+
+    fn lose_disk_of(&mut self, at: usize) {
+        self.truth.disaster = true;
+        for s in 0..self.sites.len() {
+            let last = self.clusters.len() - 1;
+            if let Some(v) = self.sites[s].volumes.iter().position(|volume| volume.node == Some((last, at))) {
+                self.lose_volume(s, v);
+                self.etcd_ended(s, v);
+            }
+        }
+    }
+
+    /// `quorate recover --from survivors`, if a majority has lost its data and no recovery is under way.
+    pub(crate) fn recover(&mut self) -> bool {
+        let records = self.sites.iter().filter_map(|site| site.store.record.as_ref());
+        let newest = records.filter_map(|record| Some((record.epoch, record.uid?))).max();
+        let Some(((epoch, uid), current)) = newest.zip(self.scenario.current.clone()) else { return false };
+        if !self.truth.disaster || current.spec.restore.is_some() {
+            return false;
+        }
+        let confirm = Confirmed { uid, epoch: epoch.next() };
+        let restore = Some(RestoreSpec { mode: RestoreMode::Survivors, confirm, lost_sites: None });
+        Cr::new(Spec { restore, ..Spec::clone(&current.spec) }, &self.key)
+            .map(|cr| self.apply_spec(cr))
+            .is_some()
+    }
+
+    /// What a member leaves in the archive when it is fenced.
+    pub(crate) fn left(&self, s: usize, v: usize) -> Option<Left> {
+        let (volume, node) = (&self.sites[s].volumes[v], self.node(s, v).filter(|node| node.disk)?);
+        let end = (Term(node.term()), Index(node.durable() as u64));
+        let epoch = volume.incarnation.as_ref()?.epoch;
+        Some(Left { slot: volume.slot.clone(), member: node.id, epoch, end, folder: "left".into() })
+    }
+
+    /// The seed of a recovery starts: no member of the old cluster may run. For the invariants the new one is the first.
+    pub(crate) fn replace_cluster(&mut self, grant: &Grant) {
+        if grant.restore.is_none() {
+            return;
+        }
+        let Some(old) = self.clusters.last() else { return };
+        let voters = self.truth.conf.iter().flat_map(|conf| conf.voters());
+        if voters.filter_map(|at| old.nodes.get(at)).any(|node| node.running) {
+            self.violate("i7", "a voter of the old cluster runs beside the seed of a recovery".to_owned());
+        }
+        self.sites.iter_mut().flat_map(|site| &mut site.volumes).for_each(|volume| volume.node = None);
+        self.forget_etcd();
+        self.schedule(0, Event::Space);
+    }
+}

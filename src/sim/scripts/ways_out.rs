@@ -1,0 +1,193 @@
+//! Trouble that does not end by itself. The operator of these tests does only what a status says.
+
+use quorate_core::remedy::Action;
+
+use super::*;
+use crate::faults::Fault;
+use crate::lasting::Lasting;
+
+impl Play {
+    /// From now on the operator reads the statuses and follows their remedies.
+    fn obey(&mut self) {
+        self.0.scenario.current = self.at("east").cr.clone();
+        self.0.schedule(0, Event::Operator);
+    }
+
+    /// The spec of east is the one that works, and the one that faults change.
+    fn strike(&mut self, fault: Lasting) {
+        self.0.scenario.not_bootstrapped = false;
+        (self.0.scenario.first, self.0.scenario.current) =
+            (self.at("east").cr.clone(), self.at("east").cr.clone());
+        assert!(self.0.apply_fault(Fault::Lasting(fault)));
+    }
+
+    fn followed(&self) -> Vec<&str> {
+        let reasons = self.log(None, "OPERATOR reads ").into_iter();
+        reasons.filter_map(|line| line.split(':').next()?.rsplit(' ').next()).collect()
+    }
+
+    /// Waits for the desired state: also with own certificates, the options of the spec, and no alarm.
+    #[track_caller]
+    fn converges(&mut self, limit_s: u64) {
+        self.until(limit_s, |play| crate::invariants::unsettled(&play.0).is_none());
+    }
+
+    fn has_leader(&self) -> bool {
+        self.leader().is_some()
+    }
+}
+
+#[test]
+fn a_rebuilt_site_comes_back_without_a_restart_of_the_two_voters() {
+    let mut play = Play::three(&THREE);
+    play.strike(Lasting::Rebuild(play.number("north")));
+    play.until(30, |p| p.reason("east") == Some(Code::RootsDiffer));
+    assert_eq!(
+        play.status("east").remedies[0].command.as_deref(),
+        Some("quorate mesh connect --replace north")
+    );
+    play.obey();
+    play.until(120, |p| p.listed().len() == 3 && p.status("east").arithmetic.alive == 3);
+    assert_eq!((play.log(None, "rereads").len(), play.restarts().len()), (0, 0));
+    play.converges(120);
+    play.settle(3, 30);
+    assert_eq!(play.log(None, "rereads"), ["", ""], "once each, and none as leader");
+    assert_eq!((play.log(None, "Sponsored: ").len(), play.log(None, "SponsorshipEnded: ").len()), (1, 1));
+}
+
+#[test]
+fn a_single_voter_grows_to_sites_that_were_set_up_later_without_a_pause() {
+    let mut play = Play::of(&THREE);
+    play.introduce(&["east"], &["east"]);
+    play.apply(&["east"], &single());
+    play.settle(1, 30);
+    play.introduce(&["east"], &THREE);
+    play.apply(&THREE, &over(&THREE));
+    play.until(90, |p| p.status("east").arithmetic.alive == 3);
+    assert!(play.restarts().is_empty());
+    play.settle(3, 120);
+    assert_eq!(play.restarts(), ["100 1000 []"]);
+}
+
+#[test]
+fn without_a_sponsor_the_plan_asks_for_an_override_with_its_pause() {
+    let mut play = Play::three(&THREE);
+    // As agents of an earlier version, which have no means to sign.
+    play.set("north").setup.old_agent = true;
+    play.strike(Lasting::Rebuild(play.number("north")));
+    assert!(play.0.connect(Some(play.number("north"))));
+    play.until(90, |p| p.reason("east") == Some(Code::RestartPausesWrites));
+    play.keeps(120, |p| p.has_leader() && p.log(None, "rereads").is_empty());
+    assert_eq!(play.status("east").remedies[0].action, Action::Override);
+    play.obey();
+    play.until(600, |p| p.settled(3));
+    assert_eq!(play.followed(), ["RestartPausesWrites"; 2]);
+}
+
+#[test]
+fn a_member_that_exits_with_a_new_flag_goes_back_and_no_other_one_gets_it() {
+    for (sites, spec) in [(THREE.as_slice(), over(&THREE)), (&["east"], single())] {
+        let mut play = Play::of(sites);
+        play.apply(sites, &spec);
+        play.settle(sites.len(), 60);
+        play.strike(Lasting::BadFlag(None));
+        play.until(90, |p| p.reason("east") == Some(Code::OptionsRejected));
+        assert!(play.status("east").decision.contains("invalid auth options"));
+        for name in sites {
+            play.restart(name);
+        }
+        play.wait(120);
+        assert_eq!((play.restarts().len(), play.status("east").arithmetic.alive), (1, sites.len()));
+        play.obey();
+        play.until(90, |p| {
+            p.settled(sites.len())
+                && p.0.sites.iter().all(|site| site.store.record.as_ref().unwrap().served.is_none())
+        });
+        assert_eq!(play.restarts().len(), 1);
+    }
+}
+
+#[test]
+fn a_crash_loop_is_reported_with_its_line_and_ends_with_a_corrected_spec() {
+    let (mut play, mut spec) = (Play::of(&THREE), over(&THREE));
+    spec["etcd"] = json!({"flags": {"auth-token": "jwt,priv-key=/key"}});
+    play.apply(&THREE, &spec);
+    play.settle(3, 60);
+    play.set("west").setup.lacks_key_file = true;
+    assert!(play.0.apply_fault(Fault::Kill(play.number("west"), 0)));
+    play.until(30, |p| p.reason("east") == Some(Code::EtcdExits));
+    assert!(play.status("east").decision.ends_with("invalid auth options"));
+    play.keeps(120, |p| p.calls().len() == 4);
+    play.apply(&THREE, &over(&THREE));
+    play.settle(3, 180);
+}
+
+#[test]
+fn a_new_member_gets_the_quota_that_serves() {
+    let mut play = Play::three(&THREE);
+    let old = play.listed();
+    play.strike(Lasting::SmallQuota);
+    play.until(30, |p| p.reason("east") == Some(Code::QuotaTooSmall));
+    play.wipe("north");
+    play.until(90, |p| p.listed() != old && p.status("east").arithmetic.alive == 3);
+}
+
+#[test]
+fn nospace_and_a_lost_disk_end_with_one_command() {
+    let mut play = Play::three(&THREE);
+    play.0.setup.data = 1 << 30;
+    play.wipe("north");
+    play.strike(Lasting::Full);
+    play.until(60, |p| p.listed().len() == 2 && p.reason("east") == Some(Code::AlarmActive));
+    play.keeps(60, Play::has_leader);
+    play.obey();
+    play.converges(600);
+    assert!(play.followed().iter().all(|reason| *reason == "AlarmActive"));
+}
+
+#[test]
+fn a_voter_whose_disk_stalls_is_not_alive() {
+    let mut play = Play::three(&THREE);
+    play.strike(Lasting::Stall(play.number("west")));
+    play.until(20, |p| p.reason("east") == Some(Code::MemberStalled));
+    play.keeps(60, |p| p.status("east").arithmetic.can_lose_members == 0);
+    play.obey();
+    play.settle(3, 60);
+}
+
+#[test]
+fn a_learner_that_only_raft_reaches_is_dropped_although_it_keeps_up() {
+    let mut play = Play::three(&THREE);
+    play.wipe("north");
+    play.until(60, |p| p.listed().len() == 2);
+    play.0.setup.unreachable.push(play.at("north").volumes[0].url.clone());
+    play.until(60, |p| p.reason("east") == Some(Code::LearnerUnreachable));
+    let (stuck, applied) = (play.listed(), play.node("north").applied());
+    play.keeps(200, |p| p.listed() == stuck);
+    assert!(play.node("north").applied() > applied);
+    play.until(200, |p| p.listed() != stuck);
+    play.0.setup.unreachable.clear();
+    play.settle(3, 120);
+}
+
+#[test]
+fn a_member_with_a_damaged_database_is_replaced() {
+    let mut play = Play::three(&THREE);
+    let old = play.listed();
+    play.strike(Lasting::Damage(play.number("west")));
+    play.until(90, |p| p.listed() != old && p.settled(3));
+}
+
+#[test]
+fn an_agent_that_starts_without_quorum_counts_the_voters_of_its_record() {
+    let mut play = Play::three(&THREE);
+    play.off("west");
+    play.off("north");
+    play.restart("east");
+    play.wait(15);
+    let status = play.status("east");
+    assert_eq!((status.arithmetic.voters, status.arithmetic.quorum), (3, 2));
+    let reason = status.reason.unwrap();
+    assert_eq!((reason.code, reason.need, reason.site), (Code::QuorumLost, 2, Some(site("north"))));
+    assert!(status.conditions.iter().all(|condition| !condition.message.contains("0/0")));
+}
