@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_api::config::SiteConfig;
 use quorate_core::controller::Names;
-use quorate_core::controller::births::BootstrapLimit;
+use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::id::FederationKey;
 use quorate_link::clock::Clock;
 use quorate_link::etcd::peer_port::Permits;

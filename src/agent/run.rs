@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::Router;
 use futures::StreamExt as _;
 use quorate_api::config::{Cidr, Peer, SiteConfig};
-use quorate_core::controller::births::BootstrapLimit;
+use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::id::BootId;
 use quorate_link::clock::{self, Clock};
 use quorate_link::identity::Identity;

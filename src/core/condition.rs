@@ -15,10 +15,11 @@ use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
 use crate::isolation::IsolationStatus;
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{arithmetic, at_risk, crowded};
+use crate::membership::safety;
 use crate::membership::step::{Decision, Step, StepKind};
-use crate::membership::{disruption, safety, upgrade};
 use crate::reason::{Code, Reason, Rule};
 use crate::remedy::Remedy;
+use crate::restart::{token, upgrade};
 use crate::{backup, recovery, timing, trust};
 
 /// Condition types.
@@ -276,6 +277,7 @@ pub fn conditions(
     decision: &Decision,
     data_lost: Option<&Reason>,
 ) -> Vec<Condition> {
+    use ConditionType as T;
     let now = arithmetic(view);
     let quorate = view.leader.is_some() && now.margin() >= 0;
     let mut all = vec![
@@ -405,8 +407,8 @@ fn members_ready(view: &View, desired: &Desired) -> Condition {
 
 fn members_updated(view: &View, desired: &Desired) -> Condition {
     use ConditionType::AllMembersUpdated;
-    if let Some(m) = disruption::outdated(view, &desired.options)
-        .or_else(|| upgrade::behind(view, desired).first().copied())
+    if let Some(m) =
+        token::outdated(view, &desired.options).or_else(|| upgrade::behind(view, desired).first().copied())
     {
         let reason = Reason::new(Code::RestartPending).member(m.id).maybe_site(m.site());
         return from_reason(AllMembersUpdated, false, &reason);

@@ -5,9 +5,8 @@ use crate::federation::status::{MaintenanceStatus, PlanLine, WorkStatus};
 use crate::federation::view::{Desired, MemberView, View};
 use crate::id::FederationKey;
 use crate::membership::quorum::arithmetic;
-use crate::membership::{upgrade, window};
 use crate::reason::Reason;
-use crate::restart::{self, Cause, Restart};
+use crate::restart::{self, Cause, Restart, upgrade, window};
 
 const DEFRAGMENTATION: &str = "Defragmentation";
 const BACKUP_MOVE: &str = "BackupMove";

@@ -1,14 +1,21 @@
 //! The queue of planned restarts: which voters are due, why, and in which order (docs/design/rules.md). Planner,
-//! controller, status and plan all read it. The token of [`crate::membership::disruption`] guards each restart.
+//! controller, status and plan all read it. The token of [`token`] guards each restart.
+
+mod handover;
+pub mod space;
+pub mod spare;
+pub mod token;
+pub mod upgrade;
+pub mod window;
 
 use crate::federation::view::{Desired, MemberView, View};
 use crate::id::MemberId;
 use crate::intent::{Operation, OperationKind};
+use crate::membership::alarm;
 use crate::membership::quorum::arithmetic;
-use crate::membership::upgrade::{self, Move};
-use crate::membership::{alarm, disruption, space, window};
 use crate::reason::{Code, Reason, Rule};
 use crate::served;
+use upgrade::Move;
 
 /// Why a voter is restarted, in the order of priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +114,7 @@ pub fn next(view: &View, desired: &Desired) -> Option<Restart> {
 pub fn may_pause_writes(view: &View, desired: &Desired, m: &MemberView) -> bool {
     // A voter that is starting is about to give the quorum its margin back.
     is_worth_a_pause(view, desired, m)
-        && !view.voters().any(|other| other.id != m.id && disruption::starts(view, other))
+        && !view.voters().any(|other| other.id != m.id && token::starts(view, other))
 }
 
 fn is_worth_a_pause(view: &View, desired: &Desired, m: &MemberView) -> bool {
@@ -136,7 +143,7 @@ pub fn operation(member: MemberId) -> String {
 
 /// Only a running etcd is restarted.
 fn answers(view: &View, m: &MemberView) -> Result<(), Reason> {
-    if m.version.is_some() { Ok(()) } else { disruption::sound(view, m) }
+    if m.version.is_some() { Ok(()) } else { token::sound(view, m) }
 }
 
 fn for_site(view: &View, m: &MemberView) -> Option<Restart> {
@@ -170,7 +177,7 @@ fn for_options(view: &View, desired: &Desired, m: &MemberView) -> Option<Restart
     m.options.as_ref().filter(|own| desired.options.beside(own) != **own)?;
     let gate = || {
         served::accepted(view)?;
-        if disruption::due(view, &desired.options, m.id).is_none() {
+        if token::due(view, &desired.options, m.id).is_none() {
             space::quota(view, desired.options.quota_bytes)?;
             // Its timers change again once the others have changed theirs.
             return Err(Reason::new(Code::RestartPending).member(m.id).maybe_site(m.site()));

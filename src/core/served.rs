@@ -8,8 +8,8 @@ use crate::federation::member::EtcdOptions;
 use crate::federation::observed::Rejected;
 use crate::federation::view::{Desired, MemberView, View};
 use crate::id::{Digest, MemberId};
-use crate::membership::{space, upgrade};
 use crate::reason::{Code, Reason};
+use crate::restart::{space, upgrade};
 
 /// Part of a site's record while its voters have not proven the effective options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::controller::births::BootstrapLimit;
+use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::controller::{Controller, Declared, Failure, Input, Names, Settings, Turn, Write, Written};
 use quorate_core::intent::Resolution;
 use quorate_core::membership::step::Decision;

@@ -1,7 +1,7 @@
 //! What happens to some federations after they have reached the desired state: events that concern all sites at once.
 
 use quorate_core::backup;
-use quorate_core::controller::events::Events;
+use quorate_core::controller::publish::events::Events;
 use quorate_core::federation::spec::Spec;
 
 use crate::invariants::unsettled;

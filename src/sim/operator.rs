@@ -3,7 +3,7 @@
 //! exists, and whether a member or a site is permanently lost.
 
 use quorate_core::controller::Input;
-use quorate_core::controller::events::Events;
+use quorate_core::controller::publish::events::Events;
 use quorate_core::federation::spec::{Override, Spec};
 use quorate_core::id::MemberId;
 use quorate_core::reason::{Code, Reason, Rule};

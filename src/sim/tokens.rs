@@ -3,7 +3,7 @@
 
 use quorate_core::controller::Granted;
 use quorate_core::id::{MemberId, Term};
-use quorate_core::membership::disruption::BEGIN_MS;
+use quorate_core::restart::token::BEGIN_MS;
 
 use crate::world::World;
 

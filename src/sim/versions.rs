@@ -6,8 +6,8 @@ use quorate_core::federation::member::{Grant, GrantKind, Process};
 use quorate_core::federation::observed::Version;
 use quorate_core::federation::spec::{Spec, UpdateSpec};
 use quorate_core::id::Slot;
-use quorate_core::membership::upgrade::minor;
 use quorate_core::reason::{Code, Reason};
+use quorate_core::restart::upgrade::minor;
 
 use crate::etcd::Cluster;
 use crate::site::Cr;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use quorate_core::condition::Status;
-use quorate_core::membership::disruption::TOKEN_MS;
+use quorate_core::restart::token::TOKEN_MS;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::sites::{THREE, on_sites};
 

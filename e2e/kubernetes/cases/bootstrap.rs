@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
-use quorate_core::controller::births;
+use quorate_core::controller::agree::bootstrap_limit;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
@@ -121,7 +121,7 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 } else if !status["uid"].is_null() && !bootstrapped.contains(&name) {
                     // The status appears later than the bootstrap begins.
                     let since = begun.entry(name).or_insert_with(Clock::unix_seconds);
-                    let room = births::ROOM_MS / 1_000 - STATUS_DELAY;
+                    let room = bootstrap_limit::ROOM_MS / 1_000 - STATUS_DELAY;
                     underway += usize::from(Clock::unix_seconds() - *since < room);
                 }
             }
@@ -134,7 +134,7 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         })
         .await;
         // The status of the last bootstrap may appear later than that of the next one.
-        let few = most <= births::AT_ONCE + 1;
+        let few = most <= bootstrap_limit::AT_ONCE + 1;
         all_bootstrapped.with_context(|| format!("bootstrapped: {bootstrapped:?}"))?;
         mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         ensure!(few, "{most} were bootstrapped at a time");

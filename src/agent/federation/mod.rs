@@ -18,7 +18,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::backup::{Copies, Wanted, Work};
-use quorate_core::controller::births::BootstrapLimit;
+use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::controller::{
     Command, Controller, Ids, Input, Names, Note, Published, Reply, RequestId, Turn, Write, Written,
 };

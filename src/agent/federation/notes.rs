@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::controller::events::Events;
+use quorate_core::controller::publish::events::Events;
 use quorate_core::controller::{Failure, Granted, Names, Note};
 use quorate_link::clock::Clock;
 use quorate_link::repeats::{Failing, Repeats};

@@ -5,8 +5,8 @@ use quorate_api::member::{PreflightRequest, Report};
 use quorate_core::federation::member::{MemberReport, Process};
 use quorate_core::federation::observed::Version;
 use quorate_core::id::Slot;
-use quorate_core::membership::upgrade::minor;
 use quorate_core::reason::{Code, Reason};
+use quorate_core::restart::upgrade::minor;
 
 use super::{Supervisors, refused};
 use crate::fault::Fault;

@@ -12,7 +12,7 @@ use quorate_core::federation::observed::{Sample, SiteObservation};
 use quorate_core::intent::record::Record;
 use quorate_core::intent::retirement::Retired;
 use quorate_core::intent::{Intent, Resolution};
-use quorate_core::membership::disruption::TokenRequest;
+use quorate_core::restart::token::TokenRequest;
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((which, bytes)) = bytes.split_first() else { return };
@@ -24,7 +24,11 @@ fuzz_target!(|bytes: &[u8]| {
         3 => drop(decode::<Ballot>(format::BALLOT, format::BALLOT, bytes).map(|ballot| ballot.digest())),
         4 => drop(decode::<Record>(format::RECORD, format::RECORD, bytes)),
         5 => drop(decode::<Retired>("retired", "retired", bytes)),
-        6 => drop(decode::<CertificateRequest>(format::CERTIFICATE_REQUEST, format::CERTIFICATE_REQUEST, bytes)),
+        6 => drop(decode::<CertificateRequest>(
+            format::CERTIFICATE_REQUEST,
+            format::CERTIFICATE_REQUEST,
+            bytes,
+        )),
         7 => drop(decode::<TokenRequest>(format::TOKEN_REQUEST, format::TOKEN_REQUEST, bytes)),
         8 => drop(decode::<MemberReport>(format::REPORT, format::REPORT, bytes)),
         9 => drop(decode::<Sample>(format::SAMPLE, format::SAMPLE, bytes)),

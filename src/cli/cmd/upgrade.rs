@@ -7,9 +7,10 @@ use quorate_core::condition::PlanLine;
 use quorate_core::federation::layout;
 use quorate_core::federation::view::{Desired, View};
 use quorate_core::id::{FederationKey, ObjectName};
-use quorate_core::membership::{preview, upgrade};
+use quorate_core::membership::preview;
 use quorate_core::progress;
 use quorate_core::reason::{Code, Reason};
+use quorate_core::restart::upgrade;
 use quorate_link::clock::Clock;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use super::desired::Derived;
+use super::agree::desired::Derived;
 use super::{Command, Controller, Failure, Loaded, Note, Reply, RequestId, Sender, Turn, Write, Written};
 use crate::federation::layout::Layout;
 use crate::federation::member::{Incarnation, OutsideMark};
@@ -118,7 +118,7 @@ pub(super) enum After {
     /// A lost record is rebuilt.
     Recovery,
     /// An effect of the executor.
-    Effect(super::effects::LocalWrite),
+    Effect(super::agree::effects::LocalWrite),
     /// A deleted record; whether it may stay deleted.
     Restore(bool),
 }

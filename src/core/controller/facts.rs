@@ -11,8 +11,8 @@ use crate::federation::spec::WindowSpec;
 use crate::federation::view::Opening;
 use crate::id::{PeerUrl, SiteName, Slot, Uid};
 use crate::isolation::Issuers;
-use crate::membership::window;
 use crate::reason::Reason;
+use crate::restart::window;
 use crate::trust::Roots;
 
 /// The source of the facts. No method waits or changes anything.

@@ -7,46 +7,17 @@
 //!
 //! A promise enters the record in memory only after its write, so that it cannot be published too early.
 
-mod admission;
-mod adopt;
-mod answer;
-mod backups;
-pub mod births;
-mod bootstrap;
+pub mod agree;
 mod command;
-mod compare;
-mod crashes;
-mod deletion;
-mod desired;
-mod drain;
 mod durable;
-mod effects;
 mod ending;
-pub mod events;
-mod execute;
 mod facts;
-mod hearsay;
-mod hibernate;
 mod input;
-mod links;
-mod local;
+mod maintenance;
+mod members;
 mod observe;
-mod parts;
-mod publish;
+pub mod publish;
 mod question;
-mod recover;
-mod relocate;
-mod restore;
-mod rounds;
-mod routes;
-mod space;
-mod specs;
-mod status;
-mod trust;
-mod update;
-mod upkeep;
-mod vouch;
-mod watermark;
 
 use std::collections::BTreeMap;
 
@@ -55,16 +26,16 @@ use crate::federation::track::Tracker;
 use crate::federation::view::Opening;
 use crate::id::{FederationKey, IncarnationId, SiteName};
 use crate::reason::Reason;
-use births::BootstrapLimit;
+use agree::bootstrap_limit::BootstrapLimit;
 pub use command::{
     Action, Command, Comparison, Granted, Moment, Note, Publication, RemovalNotice, Sponsorship, Supervised,
     Target, Turn, Write,
 };
 pub use facts::{Address, Env, Facts, Needs, Serving, Stale};
 pub use input::{DataHash, Declared, Failure, Hashes, Input, Loaded, Sampled, Written};
-pub use publish::Published;
+pub use publish::observation::Published;
+pub use publish::routes::RemoteMembers;
 pub use question::{Question, Reply, RequestId, RoundId, Sender};
-pub use routes::RemoteMembers;
 
 /// Between two reconciles while a change is desired or something is wrong.
 const ACTIVE_MS: u64 = 250;
@@ -130,7 +101,7 @@ struct Progress {
 
 /// What the inputs since the last reconcile call for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Due {
+pub(crate) enum Due {
     #[default]
     Nothing,
     /// Time has passed: an idle federation only polls, any other one is reconciled.
@@ -183,34 +154,34 @@ pub struct Controller {
     /// The operations that currently fail, each with the host problem behind it, if there is one.
     failing: BTreeMap<&'static str, Option<Reason>>,
     tracker: Tracker,
-    arrivals: parts::Arrivals,
-    local_spec: Option<desired::LocalSpec>,
+    arrivals: agree::participants::Arrivals,
+    local_spec: Option<agree::desired::LocalSpec>,
     /// The local CR was deleted. Otherwise it is unknown why there is none.
     deleted: bool,
-    rounds: rounds::Rounds,
-    requests: answer::Requests,
-    restoring: restore::Restoring,
-    recovery: recover::Recovery,
-    specs: specs::Specs,
-    observer: observe::Observer,
-    published: publish::LastPublished,
-    ballot: bootstrap::Coordinator,
-    adopting: adopt::Adopting,
-    local: local::LocalWork,
-    starts: Vec<crashes::Starts>,
-    trusting: trust::Trusting,
-    authenticating: Option<admission::Authenticating>,
-    vouching: vouch::Vouching,
-    restarts: drain::Restarts,
-    updating: update::Updating,
-    space: space::Reclaiming,
-    hibernating: Option<Box<hibernate::Hibernating>>,
+    rounds: agree::rounds::Rounds,
+    requests: agree::answer::Requests,
+    restoring: agree::restore_deleted::Restoring,
+    recovery: agree::rebuild_record::Recovery,
+    specs: agree::specs::Specs,
+    observer: observe::poll::Observer,
+    published: publish::observation::LastPublished,
+    ballot: agree::bootstrap::Coordinator,
+    adopting: agree::adopt::Adopting,
+    local: members::local::LocalWork,
+    starts: Vec<members::crashes::Starts>,
+    trusting: members::trust::Trusting,
+    authenticating: Option<members::admission::Authenticating>,
+    vouching: members::vouch::Vouching,
+    restarts: maintenance::restart::Restarts,
+    updating: maintenance::upgrade::Updating,
+    space: maintenance::space::Reclaiming,
+    hibernating: Option<Box<maintenance::hibernate::Hibernating>>,
     /// Where the logs of the local voters have ended at the last hibernation.
     log_ends: Vec<(IncarnationId, Mark)>,
-    backups: backups::Assigned,
+    backups: maintenance::backups::Assigned,
     ending: ending::Ending,
-    run: execute::Runs,
-    last: desired::LastReconcile,
+    run: agree::execute::Runs,
+    last: agree::desired::LastReconcile,
 }
 
 impl std::fmt::Debug for Controller {
@@ -239,32 +210,32 @@ impl Controller {
             record,
             missing,
             failing: BTreeMap::new(),
-            arrivals: parts::Arrivals::default(),
+            arrivals: agree::participants::Arrivals::default(),
             local_spec: None,
             deleted: false,
-            rounds: rounds::Rounds::default(),
-            requests: answer::Requests::default(),
-            restoring: restore::Restoring::default(),
-            recovery: recover::Recovery::default(),
-            specs: specs::Specs::default(),
-            observer: observe::Observer::default(),
-            published: publish::LastPublished::default(),
-            ballot: bootstrap::Coordinator::default(),
-            adopting: adopt::Adopting::default(),
-            local: local::LocalWork::default(),
+            rounds: agree::rounds::Rounds::default(),
+            requests: agree::answer::Requests::default(),
+            restoring: agree::restore_deleted::Restoring::default(),
+            recovery: agree::rebuild_record::Recovery::default(),
+            specs: agree::specs::Specs::default(),
+            observer: observe::poll::Observer::default(),
+            published: publish::observation::LastPublished::default(),
+            ballot: agree::bootstrap::Coordinator::default(),
+            adopting: agree::adopt::Adopting::default(),
+            local: members::local::LocalWork::default(),
             starts: Vec::new(),
-            trusting: trust::Trusting::default(),
+            trusting: members::trust::Trusting::default(),
             authenticating: None,
-            vouching: vouch::Vouching::default(),
-            restarts: drain::Restarts::default(),
-            updating: update::Updating::default(),
-            space: space::Reclaiming::default(),
+            vouching: members::vouch::Vouching::default(),
+            restarts: maintenance::restart::Restarts::default(),
+            updating: maintenance::upgrade::Updating::default(),
+            space: maintenance::space::Reclaiming::default(),
             hibernating: None,
             log_ends: Vec::new(),
-            backups: backups::Assigned::default(),
+            backups: maintenance::backups::Assigned::default(),
             ending: ending::Ending::default(),
-            run: execute::Runs::default(),
-            last: desired::LastReconcile::new(now),
+            run: agree::execute::Runs::default(),
+            last: agree::desired::LastReconcile::new(now),
         }
     }
 

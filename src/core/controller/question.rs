@@ -9,8 +9,8 @@ use crate::federation::spec::Spec;
 use crate::id::{Digest, Epoch, Uid};
 use crate::intent::record::Record;
 use crate::intent::{Intent, Resolution};
-use crate::membership::disruption::{TokenGrant, TokenRequest};
 use crate::reason::Reason;
+use crate::restart::token::{TokenGrant, TokenRequest};
 
 /// A request of a peer.
 #[derive(Debug, Clone)]

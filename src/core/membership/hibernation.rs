@@ -11,8 +11,9 @@ use crate::federation::observed::{AlarmKind, SiteObservation, Status};
 use crate::federation::view::{Desired, View};
 use crate::id::{Index, Revision, SiteName, Term};
 use crate::membership::quorum::quorum;
-use crate::membership::{disruption, safety};
+use crate::membership::safety;
 use crate::reason::{Code, Reason};
+use crate::restart::token;
 
 fn reachable(view: &View) -> impl Iterator<Item = &SiteObservation> {
     view.sites.iter().filter_map(|site| view.reachable(&site.name))
@@ -33,7 +34,7 @@ pub fn gate(view: &View, desired: &Desired) -> Result<(), Reason> {
     }
     let up_to_date =
         view.voters().count() == desired.slots.len() && safety::leaving(view, desired).next().is_none();
-    disruption::nothing_in_flight(view, !up_to_date || desired.pending.is_some())
+    token::nothing_in_flight(view, !up_to_date || desired.pending.is_some())
 }
 
 /// Whether two sites, or the only one, have found a whole and verified backup of everything that was requested.

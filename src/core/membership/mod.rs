@@ -4,8 +4,6 @@ pub mod address;
 pub mod agreement;
 pub mod alarm;
 pub mod check;
-pub mod disruption;
-mod handover;
 pub mod hibernation;
 pub mod loss;
 pub mod placement;
@@ -15,10 +13,6 @@ pub mod quorum;
 pub mod safety;
 #[cfg(test)]
 pub(crate) mod scenario;
-pub mod space;
-pub mod spare;
 pub mod step;
-pub mod upgrade;
-pub mod window;
 #[cfg(test)]
 mod worlds;

@@ -3,8 +3,6 @@
 
 mod model;
 
-pub use model::{Planned, Remark, plan};
-
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::SlotOffer;
 use crate::federation::spec::AdoptMode;
@@ -14,11 +12,11 @@ use crate::intent::{IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, quorum};
 use crate::membership::safety::{self, EVEN_STATE_MS, Proposed};
 use crate::membership::step::{Decision, Step, StepKind};
-use crate::membership::upgrade;
-use crate::membership::{alarm, hibernation, space};
+use crate::membership::{alarm, hibernation};
 use crate::reason::{Code, Reason, Rule};
-use crate::restart::{self, Cause, Restart};
+use crate::restart::{self, Cause, Restart, space, upgrade};
 use crate::{recovery, served, trust};
+pub use model::{Planned, Remark, plan};
 
 /// A learner without progress for five minutes blocks all other joins and is removed.
 pub const STUCK_LEARNER_MS: u64 = 300_000;

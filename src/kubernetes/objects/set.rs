@@ -20,7 +20,7 @@ use quorate_api::native::Native;
 use quorate_api::workload::Pods;
 use quorate_core::federation::layout::default_zone;
 use quorate_core::id::{ObjectName, Slot};
-use quorate_core::membership::disruption::{BEGIN_MS, TOKEN_MS};
+use quorate_core::restart::token::{BEGIN_MS, TOKEN_MS};
 
 use super::service::members;
 use super::{Owner, Port, paths, port};

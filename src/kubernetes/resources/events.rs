@@ -47,7 +47,7 @@ pub(crate) fn changes(before: &[Condition], now: &[Condition]) -> Vec<Event> {
 }
 
 /// A warning with the reason and the message of an event of the agent.
-pub(crate) fn warning(event: &quorate_core::controller::events::Event) -> Event {
+pub(crate) fn warning(event: &quorate_core::controller::publish::events::Event) -> Event {
     Event {
         type_: EventType::Warning,
         reason: event.kind.to_owned(),

@@ -1,6 +1,6 @@
 //! The bootstrap, and the adoption of an external etcd.
 
-use quorate_core::controller::births::{AT_ONCE, ROOM_MS};
+use quorate_core::controller::agree::bootstrap_limit::{AT_ONCE, ROOM_MS};
 use quorate_core::id::ClusterId;
 
 use super::*;

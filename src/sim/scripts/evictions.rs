@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::membership::disruption::{BEGIN_MS, TOKEN_MS};
-use quorate_core::membership::spare::TURN_S;
+use quorate_core::restart::spare::TURN_S;
+use quorate_core::restart::token::{BEGIN_MS, TOKEN_MS};
 
 use super::*;
 

@@ -17,7 +17,7 @@ mod ways_out;
 use std::sync::Arc;
 
 use quorate_core::condition::{Condition, ConditionType, Status};
-use quorate_core::controller::events::Events;
+use quorate_core::controller::publish::events::Events;
 use quorate_core::controller::{Input, Published, Question, Reply, RequestId};
 use quorate_core::federation::member::Process;
 use quorate_core::federation::observed::ListedMember;

@@ -2,7 +2,7 @@
 //! only one voter is stopped at a time is an invariant of the world.
 
 use quorate_core::condition::ConditionStatus;
-use quorate_core::membership::disruption::TOKEN_MS;
+use quorate_core::restart::token::TOKEN_MS;
 
 use super::*;
 

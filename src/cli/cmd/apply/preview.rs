@@ -7,12 +7,13 @@ use quorate_core::condition::{self, PlanLine};
 use quorate_core::federation::spec::{RestoreSpec, Spec, Survive};
 use quorate_core::federation::view::REACHABLE_MS;
 use quorate_core::id::{Digest, FederationKey, SiteName, Slot};
+use quorate_core::membership::plan;
 use quorate_core::membership::preview::{self, Draft};
 use quorate_core::membership::step::Decision;
-use quorate_core::membership::{plan, upgrade};
 use quorate_core::progress;
 use quorate_core::reason::{Code, Reason};
 use quorate_core::report::{FederationReport, SiteReport};
+use quorate_core::restart::upgrade;
 use serde_json::{Value, json};
 use similar::TextDiff;
 

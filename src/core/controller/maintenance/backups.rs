@@ -1,0 +1,199 @@
+//! Assigns the local backups their duty, and lets steps wait for a look at the files.
+
+use crate::backup::{self, Assignment, BackupJob, Copies, Earlier, Leader, Role, Run, Wanted, Work};
+use crate::controller::{Command, Controller};
+use crate::federation::change::Change::Remove;
+use crate::federation::member::{Incarnation, IncarnationState, Mark};
+use crate::federation::spec::{RestoreMode, RestoreSpec};
+use crate::federation::view::{Desired, REACHABLE_MS, View};
+use crate::id::{Epoch, Revision, SiteName, Slot, Uid};
+use crate::membership::step::{Decision, StepKind};
+use crate::reason::{Code, Reason};
+use crate::recovery;
+
+/// How long backups continue while no leader is known. A busy leader may miss a few status requests, and a full snapshot
+/// of minutes must not start again each time.
+const LEADERLESS_MS: u64 = 10_000;
+/// A voter is removed only if the backup files were listed this recently (rule I17).
+const LISTED_MS: u64 = 5_000;
+
+/// What was assigned last.
+#[derive(Debug, Default)]
+pub(crate) struct Assigned {
+    job: Option<BackupJob>,
+    /// The local member that was leader last, and the local clock then.
+    led: Option<(Slot, u64)>,
+}
+
+impl Controller {
+    /// The restore that the local spec requests.
+    fn requested_restore(&self) -> Option<&RestoreSpec> {
+        recovery::wanted(&self.record, &self.local_spec.as_ref()?.spec)
+    }
+
+    /// The federation whose backups this site keeps, and the highest epoch of them. A site without a record takes part
+    /// in a restore too.
+    pub(crate) fn backups_of(&self) -> Option<(Uid, Epoch)> {
+        let restore = self.requested_restore().map(|restore| restore.confirm);
+        let uid = self.record.uid.or_else(|| Some(restore?.uid))?;
+        let before = restore.filter(|restore| restore.uid == uid).map(|restore| Epoch(restore.epoch.0 - 1));
+        Some((uid, self.record.epoch.max(before.unwrap_or_default())))
+    }
+
+    /// Sends the duty if it has changed.
+    pub(crate) fn assign_backups(&mut self) {
+        if self.settings.backups.is_none() {
+            return;
+        }
+        let view = self.last.view.clone();
+        let assignment = self.assignment(view.as_deref());
+        let mut job = BackupJob {
+            leader: self.backed_up(&assignment.role, view.as_deref()),
+            assignment,
+            ..BackupJob::default()
+        };
+        if let Some((view, own)) = view.as_deref().zip(self.facts.backups.as_ref()) {
+            let others = || backup::reachable(view).filter(|(site, _)| **site != view.me);
+            // An older agent may report the backups of an earlier etcd of this name.
+            let ours = |copies: &&Copies| copies.uid.is_some() && copies.epoch == self.record.epoch;
+            let lacks = |copies: &Copies| {
+                let differs = copies.partial || copies.chain != own.chain || copies.last < own.last;
+                copies.uid.is_some() && own.chain.is_some() && differs
+            };
+            job.wanted = backup::wanted(view);
+            job.elsewhere =
+                others().map(|(_, copies)| copies).filter(ours).map(|c| c.last).max().unwrap_or_default();
+            job.rejected =
+                backup::reachable(view).any(|(_, copies)| copies.rejected && copies.chain == own.chain);
+            job.lacking =
+                others().filter(|(_, copies)| lacks(copies)).map(|(site, _)| site.clone()).collect();
+        }
+        if self.backups.job.as_ref() != Some(&job) {
+            self.backups.job = Some(job.clone());
+            self.commands.push(Command::Backups(Box::new(job)));
+        }
+    }
+
+    fn assignment(&mut self, view: Option<&View>) -> Assignment {
+        let role = self.role(view);
+        let (uid, epoch) = self.backups_of().unzip();
+        let restore = self.requested_restore();
+        let own = self.local_spec.as_ref().filter(|_| !self.at_rest());
+        // After the loss of the quorum `quorate recover` shows what the store has.
+        let lost = |i: &Incarnation| i.state == IncarnationState::Lost && i.epoch == self.record.epoch;
+        let lost =
+            view.is_some_and(|view| view.leader.is_none()) && self.record.incarnations.iter().any(lost);
+        let survey =
+            own.filter(|_| self.record.seeded.is_none() || restore.is_some() || lost).map(|own| own.digest);
+        let effective = self.record.effective.as_ref().map(|effective| &effective.spec);
+        let spec = own.map(|own| &own.spec).filter(|_| survey.is_some()).or(effective);
+        let other = |site: &&SiteName| **site != self.names.site;
+        Assignment {
+            uid,
+            bound: self.record.uid.is_some(),
+            epoch: epoch.unwrap_or_default(),
+            role,
+            others: spec.iter().flat_map(|spec| spec.sites().filter(other).cloned()).collect(),
+            spec: spec.and_then(|spec| spec.backup.clone()).unwrap_or_default(),
+            survey,
+            gather: restore
+                .filter(|restore| restore.mode == RestoreMode::Snapshot)
+                .map(|restore| restore.confirm.epoch),
+        }
+    }
+
+    fn role(&mut self, view: Option<&View>) -> Role {
+        if self.record.deleted {
+            return Role::Deleted;
+        }
+        let leading = self.observer.leading().filter(|_| view.is_some_and(|view| view.own_leads));
+        // The epoch of a requested restore does not exist yet.
+        let same_epoch = self.backups_of().is_some_and(|(_, epoch)| epoch == self.record.epoch);
+        match (self.sealing().or_else(|| leading.cloned()), &mut self.backups.led) {
+            (Some(slot), led) => *led = Some((slot, self.now)),
+            (None, led) => drop(led.take_if(|(_, at)| {
+                view.is_none_or(|view| view.leader.is_some()) || self.now.saturating_sub(*at) >= LEADERLESS_MS
+            })),
+        }
+        match &self.backups.led {
+            Some((slot, _)) if same_epoch => Role::Save(slot.clone()),
+            _ if self.record.hibernated.is_some() => Role::Share,
+            _ => Role::Hold,
+        }
+    }
+
+    /// The member that is backed up, if it answers as a leader whose data are not in doubt, or is being sealed.
+    fn backed_up(&self, role: &Role, view: Option<&View>) -> Option<Leader> {
+        let Role::Save(slot) = role else { return None };
+        let sealing = self.sealing().is_some();
+        let status =
+            self.observer.status(slot).filter(|_| sealing || self.observer.leading() == Some(slot))?;
+        let alone = view.is_some_and(|view| view.voters().count() == 1);
+        if !(sealing
+            || alone
+            || self.observer.comparisons.trust_leader((status.member, status.term), self.now))
+        {
+            return None;
+        }
+        let report = self.facts.reports.iter().find(|report| report.slot == *slot)?;
+        Some(Leader {
+            run: Run { member: status.member, term: status.term, starts: report.starts, pid: report.pid },
+            revision: status.revision,
+            applied: status.applied,
+            db_size: status.db_size,
+            sealing,
+        })
+    }
+
+    /// A new request for everything that etcd holds now, of which the local site knows this revision.
+    pub fn request_backup(&self, revision: Revision, how: Work) -> Wanted {
+        let own = self.facts.backups.as_ref().map_or(0, |copies| copies.wanted.request.saturating_add(1));
+        let request =
+            self.view().map_or(0, |view| backup::next_request(view, self.facts.unix_s)).max(own).max(1);
+        Wanted { request, ..Wanted::until(self.record.epoch, revision, how) }
+    }
+
+    /// Holds the removal of a voter back until the backup that permits it was seen a moment ago.
+    pub(crate) fn after_audit(&mut self, decision: Decision, view: &View, desired: &Desired) -> Decision {
+        let removes = |kind: &StepKind| matches!(kind, StepKind::Change(Remove { learner: false, .. }));
+        let needed = view.own_leads
+            && desired.max_backup_age_s.is_some()
+            && decision.step().is_some_and(|step| removes(&step.kind));
+        if !needed || self.facts.backups_listed_ms.is_some_and(|ago| ago < LISTED_MS) {
+            return decision;
+        }
+        self.commands.push(Command::AuditBackups);
+        Decision::Wait(
+            Reason::new(Code::BackupAuditing).site(&self.names.site).detail("a voter is about to be removed"),
+        )
+    }
+
+    /// What the reachable sites have found of this federation. If none has a record, of any etcd of this name.
+    pub(crate) fn restorable(&self) -> Vec<Earlier> {
+        if self.facts.backups.as_ref().is_none_or(|own| own.survey.is_none()) {
+            return Vec::new();
+        }
+        let observations = self.tracker.observations(self.now);
+        let reported = || {
+            observations
+                .iter()
+                .filter(|(_, received)| received.age_ms < REACHABLE_MS)
+                .map(|(_, received)| &received.observation)
+        };
+        let unknown = reported().all(|observation| observation.record.uid.is_none());
+        let found = reported()
+            .filter_map(|observation| observation.backup.as_ref()?.survey.as_ref())
+            .flat_map(|survey| &survey.found);
+        found.filter(|earlier| unknown || Some(earlier.uid) == self.record.uid).cloned().collect()
+    }
+
+    /// How far the log of a local member was when it served the newest backup (rule I20).
+    pub(crate) fn served_mark(&self, incarnation: &Incarnation) -> Mark {
+        let reported =
+            self.tracker.known().filter_map(|site| self.tracker.observation(site)?.backup.as_ref());
+        let served = reported.chain(&self.facts.backups).filter_map(|copies| copies.served);
+        served
+            .filter(|(member, _)| Some(*member) == incarnation.member)
+            .fold(Mark::default(), |all, (_, mark)| all.max(mark))
+    }
+}

@@ -1,0 +1,9 @@
+//! The local members: their starts and stops, addresses, CA roots and high-water marks.
+
+pub(super) mod admission;
+pub(super) mod crashes;
+pub(super) mod local;
+mod relocate;
+pub(super) mod trust;
+pub(super) mod vouch;
+mod watermark;

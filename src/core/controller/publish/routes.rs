@@ -1,0 +1,76 @@
+//! What the runtime has to know to route clients and members between the sites.
+
+use crate::controller::Controller;
+use crate::federation::observed::MemberEndpoint;
+use crate::federation::view::{Desired, MemberView, View};
+use crate::id::{SiteName, Slot};
+use crate::membership::safety;
+use crate::trust;
+
+/// The members of other sites. Unknown values leave the previous ones in force.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RemoteMembers {
+    /// The addresses that the sites publish for their own members.
+    pub endpoints: Vec<MemberEndpoint>,
+    /// All slots of the federation that have a member or should have one.
+    pub slots: Option<Vec<Slot>>,
+    /// The slots of the remote members that applications here may use ([`trust::fallbacks`]).
+    pub fallbacks: Option<Vec<Slot>>,
+    /// The local slots whose members are about to be removed while others serve: clients must leave them first.
+    pub leaves: Vec<Slot>,
+}
+
+impl Controller {
+    /// The members of other sites.
+    pub fn other_members(&self) -> RemoteMembers {
+        if self.at_rest() {
+            return RemoteMembers { slots: Some(Vec::new()), ..RemoteMembers::default() };
+        }
+        let led = self.last.view.as_ref().filter(|view| view.leader.is_some());
+        let fallbacks = led.map(|view| trust::fallbacks(view, &self.names.site));
+        let leaves = led
+            .zip(self.desired())
+            .map(|(view, desired)| self.about_to_leave(view, &desired))
+            .unwrap_or_default();
+        RemoteMembers { endpoints: self.remote_endpoints(), slots: self.all_slots(), fallbacks, leaves }
+    }
+
+    /// The local slots whose members are to be removed, once another voter serves and stays.
+    fn about_to_leave(&self, view: &View, desired: &Desired) -> Vec<Slot> {
+        let leaves =
+            |member: &MemberView| safety::leaving(view, desired).any(|leaving| leaving.id == member.id);
+        if !view.voters().any(|member| member.liveness.alive() && !leaves(member)) {
+            return Vec::new();
+        }
+        let slots = safety::leaving(view, desired).filter_map(|member| member.slot.clone());
+        slots.filter(|slot| slot.site == self.names.site).collect()
+    }
+
+    /// The sites whose applications use this etcd: those of its specs, while it is desired here.
+    pub fn sharing(&self) -> Vec<SiteName> {
+        let known = self.local_spec.is_some() || self.record.effective.is_some();
+        if known && !self.deleted && !self.at_rest() { self.sites() } else { Vec::new() }
+    }
+
+    /// The addresses that other sites publish for their members. A site speaks only for its own.
+    fn remote_endpoints(&self) -> Vec<MemberEndpoint> {
+        let reported =
+            |site: &SiteName| self.tracker.observation(site).map(|o| o.endpoints.clone()).unwrap_or_default();
+        let others = self.others().into_iter();
+        others
+            .flat_map(|site| reported(&site).into_iter().filter(move |endpoint| endpoint.slot.site == site))
+            .collect()
+    }
+
+    /// The slots of all sites that have a member or should have one; none without the list of a leader.
+    fn all_slots(&self) -> Option<Vec<Slot>> {
+        let view = self.last.view.as_ref().filter(|view| view.leader.is_some() && view.open.is_none())?;
+        let members = view.members.iter().filter_map(|member| member.slot.clone());
+        let own = self.local_spec.as_ref().map(|own| self.seated(&own.layout.slots));
+        let wanted = self.layout().map(|layout| layout.slots.clone());
+        let mut all: Vec<Slot> = members.chain(own.into_iter().flatten()).chain(wanted?).collect();
+        all.sort();
+        all.dedup();
+        Some(all)
+    }
+}
