@@ -4,8 +4,10 @@
 //! in the code, and a full snapshot with its incremental backups a `Chain`.
 
 pub mod changes;
+pub mod export;
 pub mod follow;
 pub mod full;
+pub mod hand_over;
 pub mod import;
 pub mod incoming;
 pub mod journal;
@@ -13,6 +15,7 @@ pub mod location;
 mod plain;
 pub mod prune;
 pub mod remote;
+mod scratch;
 pub mod store;
 
 use quorate_link::etcd;

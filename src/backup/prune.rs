@@ -1,14 +1,21 @@
-//! Deletes expired backups: the manifest lists the files first, then they are removed.
+//! Deletes expired backups, but only after the newest one was verified. The manifest lists the files first, then they are
+//! removed. [`quorate_snapshot::retention`] selects them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use quorate_link::clock::Clock;
+use quorate_snapshot::catalogue::{RestorePoint, plans};
 use quorate_snapshot::manifest::{Entry, Kind, Retire, Verify, live, retired};
+use quorate_snapshot::restore::Refused;
 use quorate_snapshot::retention::{Keep, retire};
 
 use crate::Error;
 use crate::full::Identity;
 use crate::journal::{Journal, folder};
-use crate::location::created;
+use crate::location::{Location, created};
+use crate::remote::Meter;
+use crate::scratch::Scratch;
 use crate::store::Store;
 
 /// The number of manifest entries between two checkpoints (docs/design/backup.md).
@@ -25,6 +32,82 @@ pub struct Expired {
     pub size: u64,
     /// Why the store does not delete it yet; the next run tries again.
     pub locked: Option<String>,
+}
+
+/// Which backup is pruned, and what is kept of it.
+#[derive(Debug, Clone, Copy)]
+pub struct Request<'a> {
+    /// Its folder or URL.
+    pub url: &'a str,
+    /// Its name, if there are several.
+    pub of: Option<&'a str>,
+    /// Keeps this number of newest snapshots, instead of hourly, daily and weekly ones.
+    pub newest: Option<usize>,
+    /// Keeps only as many of the hourly, daily and weekly ones as fit into this size.
+    pub max_bytes: Option<u64>,
+    /// Verifies and selects, but changes nothing.
+    pub dry_run: bool,
+}
+
+/// The result of [`verify_and_prune`].
+#[derive(Debug)]
+pub struct Pruned {
+    /// The revision up to which the backup was verified.
+    pub verified: u64,
+    /// The files that were deleted, or would be.
+    pub expired: Vec<Expired>,
+}
+
+/// Why a backup was not pruned.
+#[derive(Debug, thiserror::Error)]
+pub enum NotPruned {
+    /// The backup of this name belongs to another tool.
+    #[error("{0:?} is a backup of etcd-backup-restore, which quorate never changes")]
+    OtherTool(String),
+    /// The newest snapshot has failed its verification.
+    #[error(transparent)]
+    Damaged(#[from] Refused),
+    /// The newest snapshot, with this key, is no longer in the manifest.
+    #[error("{0} was deleted during its verification; nothing else was changed")]
+    Deleted(String),
+    /// The store or the manifest cannot be used.
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+/// Verifies the newest backup set, which `progress` shows, and then deletes the expired files.
+pub async fn verify_and_prune(request: Request<'_>, progress: Box<dyn Meter>) -> Result<Pruned, NotPruned> {
+    let location = Location::open(request.url).await?;
+    let (name, files) = location.backup(request.of)?;
+    let federation = name.parse().map_err(|_| NotPruned::OtherTool(name.to_owned()))?;
+    // Taken from the list above: a snapshot that is added in the meantime is not the one that gets verified.
+    let newest =
+        plans(files, RestorePoint::Latest).first().map(|plan| plan.full.key.clone()).unwrap_or_default();
+    let scratch = Arc::new(Scratch::new(progress));
+    let meter: Arc<dyn Meter> = scratch.clone();
+    let built = location
+        .with(Some(name), RestorePoint::Latest, &meter, move |chain| Ok(scratch.verify(chain)?))
+        .await??;
+    drop(meter);
+
+    let store = Store::open(request.url).map_err(Error::from)?;
+    let journal = Journal::read(&store, name).await?;
+    let epoch = journal.entries.last().and_then(|entry| entry.epoch.try_into().ok()).unwrap_or(1);
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let identity = Identity { federation, epoch, ..Identity::of(0, host) };
+    let now = Clock::unix_seconds().cast_signed();
+    let keep = match (request.newest, request.max_bytes) {
+        (Some(count), _) => Keep::Newest(count),
+        (None, Some(bytes)) => Keep::Within(now, bytes),
+        (None, None) => Keep::Tiered(now),
+    };
+    let mut prune = Prune { store: &store, identity: &identity, journal };
+    let expired = match prune.verified(&newest, built.proven.is_some(), keep) {
+        Some((_, expired)) if request.dry_run => expired,
+        Some((entry, _)) => prune.run(entry, keep).await?,
+        None => return Err(NotPruned::Deleted(newest)),
+    };
+    Ok(Pruned { verified: built.revision, expired })
 }
 
 /// A backup whose expired files can be deleted.

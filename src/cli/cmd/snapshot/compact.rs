@@ -1,14 +1,12 @@
 //! `quorate snapshot compact`: a smaller snapshot with the same data.
 
-use std::io::{BufWriter, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use quorate_backup::export::compact;
 use quorate_snapshot::chain::Chain;
-use quorate_snapshot::compact::Compacted;
-use quorate_snapshot::{Error, seal};
 
-use super::export::{compressed, new, packed, whole};
+use super::export::new;
 use super::source::Source;
 use crate::cmd::Outcome;
 use crate::output::print;
@@ -44,22 +42,7 @@ fn from(text: &str) -> Result<u64, String> {
 pub(super) async fn run(args: Args) -> Outcome {
     new(&args.file)?;
     let (path, at, until) = (args.file.clone(), args.keep_from, args.source.restore_point().until());
-    let compact = move |chain: &Chain| {
-        whole(&path, |file| {
-            let all = tempfile::tempfile().map_err(Error::from)?;
-            let compacted = Compacted::new(chain, &all, until, at)?;
-            if packed(&path) {
-                let mut out = compressed(file, compacted.page_size())?;
-                compacted.write(&mut out)?;
-                out.sealed(None)?;
-            } else {
-                let mut out = BufWriter::with_capacity(1 << 20, file);
-                compacted.write(&mut out)?;
-                out.flush().and_then(|()| seal::append(file)).map_err(Error::from)?;
-            }
-            Ok(compacted.revision)
-        })
-    };
+    let compact = move |chain: &Chain| compact(chain, &path, until, at);
     let revision = args.source.with(Bar::start("compacting"), compact).await?;
     print(&format!("{}: everything up to revision {revision}\n", args.file.display()));
     Ok(ExitCode::SUCCESS)

@@ -1,17 +1,10 @@
 //! `quorate snapshot hand-over`: a full snapshot that etcd-backup-restore restores.
 
-use std::io::{self, Seek as _};
 use std::process::ExitCode;
 
-use quorate_backup::remote::Writer;
-use quorate_backup::store::{Object, Store};
-use quorate_backup::{Error, work};
-use quorate_link::clock::Clock;
-use quorate_snapshot::artefact::{Name, gzip};
+use quorate_backup::hand_over;
+use quorate_backup::store::Store;
 use quorate_snapshot::chain::Chain;
-use quorate_snapshot::inspect::inspect;
-use quorate_snapshot::restore::Refused;
-use quorate_snapshot::seal;
 use serde_json::json;
 
 use super::etcd::failed;
@@ -40,34 +33,14 @@ pub(super) struct Args {
     output: Plain,
 }
 
-/// Why etcd-backup-restore would not restore a new snapshot at this revision.
-fn obstacle(objects: &[Object], revision: u64) -> Option<(String, &'static str)> {
-    objects.iter().find_map(|Object { key, .. }| {
-        if key.split('/').any(|folder| folder == "q1") {
-            let hint = "etcd-backup-restore needs a folder of its own";
-            return Some((format!("{key} is a backup of quorate"), hint));
-        }
-        let last = Name::parse(key.rsplit('/').next()?)?.last;
-        let hint = "use a newer backup; or, if that file is of another etcd, move it away";
-        let text = format!("{key} ends at revision {last}, and would be restored instead of {revision}");
-        (last > revision).then_some((text, hint))
-    })
-}
-
 pub(super) async fn run(mut args: Args) -> Outcome {
     let store = Store::open(&args.target).map_err(|error| failed(error.into()))?;
     // A final snapshot is restored without a question, so it must not be cut short.
     let end = if args.is_final { args.source.revision.take() } else { None };
     let bar = if args.is_final { Bar::strict("reading") } else { Bar::start("reading") };
     let until = args.source.restore_point().until();
-    let build = move |chain: &Chain| {
-        let folder = std::env::temp_dir();
-        let file = tempfile::tempfile().map_err(Refused::folder(&folder))?;
-        chain.whole(&file, until).map_err(Refused::into(&folder))?;
-        seal::append(&file).map_err(Refused::folder(&folder))?;
-        Ok((inspect(&file)?, file))
-    };
-    let (facts, mut file) = args.source.with(bar, build).await?;
+    let build = move |chain: &Chain| hand_over::build(chain, until);
+    let (facts, file) = args.source.with(bar, build).await?;
     if let Some(end) = end.filter(|end| *end != facts.revision) {
         let (place, last) = (args.source.name(), facts.revision);
         let text = format!("{place} ends at revision {last}, not at {end}: nothing was written");
@@ -75,21 +48,14 @@ pub(super) async fn run(mut args: Args) -> Outcome {
         return Err(Failure::message(Exit::Unsafe, text).hint(hint));
     }
     let objects = store.list("").await.map_err(|error| failed(error.into()))?;
-    if let Some((text, hint)) = obstacle(&objects, facts.revision) {
+    if let Some((text, hint)) = hand_over::obstacle(&objects, facts.revision) {
         let text = format!("{}: {text}: nothing was written", args.target);
         return Err(Failure::message(Exit::Unsafe, text).hint(hint));
     }
     if let Some(version) = &facts.storage_version {
         eprintln!("warning: these data need etcd {version} or newer; for an older etcd, downgrade first");
     }
-    let key = format!("v2/{}", Name::of_full(facts.revision, Clock::unix_seconds(), args.is_final));
-    let upload = async {
-        let out = Writer::new(store.upload(&key).await?);
-        let written = work(move || file.rewind().and_then(|()| gzip(file, out))).await;
-        let out = written.map_err(|source: io::Error| Error::Io { name: key.clone(), source })?;
-        Ok(out.into_inner().finish().await?)
-    };
-    upload.await.map_err(failed)?;
+    let key = hand_over::upload(&store, file, facts.revision, args.is_final).await.map_err(failed)?;
     let file = format!("{}/{key}", args.target.trim_end_matches('/'));
     let value = json!({"file": file, "revision": facts.revision, "final": args.is_final});
     print(&match args.output {

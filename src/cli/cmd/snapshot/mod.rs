@@ -14,7 +14,6 @@ mod list;
 mod prune;
 mod restore;
 mod save;
-mod scratch;
 pub(super) mod source;
 mod verify;
 

@@ -1,21 +1,11 @@
 //! `quorate snapshot prune`: deletes old backups after it has verified the newest one.
 
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use jiff::Timestamp;
-use quorate_backup::full::Identity;
-use quorate_backup::journal::Journal;
-use quorate_backup::location::Location;
-use quorate_backup::prune::{Expired, Prune};
-use quorate_backup::remote::Meter;
-use quorate_backup::store::Store;
-use quorate_snapshot::catalogue::{RestorePoint, plans};
-use quorate_snapshot::retention::Keep;
+use quorate_backup::prune::{Expired, NotPruned, Pruned, Request, verify_and_prune};
 use serde_json::json;
 
 use super::etcd::failed;
-use super::scratch::Scratch;
 use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
@@ -54,44 +44,10 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { place: url, of, keep, max_size, dry_run, output } = args;
-    let location = Location::open(&url).await.map_err(failed)?;
-    let (name, files) = location.backup(of.as_deref()).map_err(failed)?;
-    let Ok(federation) = name.parse() else {
-        let text = format!("{url}: {name:?} is a backup of etcd-backup-restore, which quorate never changes");
-        return Err(Failure::message(Exit::Usage, text));
-    };
-    let newest =
-        plans(files, RestorePoint::Latest).first().map(|plan| plan.full.key.clone()).unwrap_or_default();
-    // Taken from the list above: a snapshot that is added in the meantime is not the one that gets verified.
-    let scratch = Arc::new(Scratch::new(Bar::strict("verifying")));
-    let meter: Arc<dyn Meter> = scratch.clone();
-    let verified =
-        location.with(Some(name), RestorePoint::Latest, &meter, move |chain| Ok(scratch.verify(chain)?));
-    let damaged = |refused| Failure::new(Exit::Usage, anyhow::Error::new(refused).context(url.clone()));
-    let built = verified.await.map_err(failed)?.map_err(damaged)?;
-    drop(meter);
-
-    let store = Store::open(&url).map_err(|error| failed(error.into()))?;
-    let journal = Journal::read(&store, name).await.map_err(failed)?;
-    let epoch = journal.entries.last().and_then(|entry| entry.epoch.try_into().ok()).unwrap_or(1);
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let identity = Identity { federation, epoch, ..Identity::of(0, host) };
-    let now = Timestamp::now().as_second();
-    let keep = match (keep, max_size) {
-        (Some(keep), _) => Keep::Newest(keep),
-        (None, Some(most)) => Keep::Within(now, most.saturating_mul(1 << 20)),
-        (None, None) => Keep::Tiered(now),
-    };
-    let mut prune = Prune { store: &store, identity: &identity, journal };
-    let old = match prune.verified(&newest, built.proven.is_some(), keep) {
-        Some((_, old)) if dry_run => old,
-        Some((entry, _)) => prune.run(entry, keep).await.map_err(failed)?,
-        None => {
-            let text =
-                format!("{url}: {newest} was deleted during its verification; nothing else was changed");
-            return Err(Failure::message(Exit::Unsafe, text));
-        }
-    };
+    let max_bytes = max_size.map(|mib| mib.saturating_mul(1 << 20));
+    let request = Request { url: &url, of: of.as_deref(), newest: keep, max_bytes, dry_run };
+    let pruned = verify_and_prune(request, Box::new(Bar::strict("verifying"))).await;
+    let Pruned { verified, expired: old } = pruned.map_err(|error| failure(&url, error))?;
 
     let size = |old: &[&Expired]| old.iter().map(|old| old.size).sum::<u64>();
     let (locked, gone): (Vec<_>, Vec<_>) = old.iter().partition(|old| old.locked.is_some());
@@ -99,7 +55,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         old.iter().map(|old| json!({ "file": old.key, "size": old.size })).collect::<Vec<_>>()
     };
     let value = json!({
-        "dryRun": dry_run, "verifiedRevision": built.revision, "removed": list(&gone), "removedSize": size(&gone),
+        "dryRun": dry_run, "verifiedRevision": verified, "removed": list(&gone), "removedSize": size(&gone),
         "locked": locked.iter().map(|old| json!({ "file": old.key, "why": old.locked })).collect::<Vec<_>>(),
     });
     print(&match output {
@@ -116,7 +72,7 @@ pub(super) async fn run(args: Args) -> Outcome {
                 };
                 vec![state.to_owned(), bytes(old.size), old.key.clone()]
             });
-            let text = format!("verified up to revision {}; {} ", built.revision, bytes(size(&gone)));
+            let text = format!("verified up to revision {verified}; {} ", bytes(size(&gone)));
             let end = if dry_run { "would be freed" } else { "freed" };
             let files =
                 if old.is_empty() { String::new() } else { table(0, &["", "SIZE", "FILE"], rows.collect()) };
@@ -131,4 +87,13 @@ pub(super) async fn run(args: Args) -> Outcome {
         );
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn failure(url: &str, error: NotPruned) -> Failure {
+    let exit = match error {
+        NotPruned::Failed(error) => return failed(error),
+        NotPruned::OtherTool(_) | NotPruned::Damaged(_) => Exit::Usage,
+        NotPruned::Deleted(_) => Exit::Unsafe,
+    };
+    Failure::new(exit, anyhow::Error::new(error).context(url.to_owned()))
 }

@@ -4,31 +4,30 @@ use std::fs::File;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_backup::remote::Meter;
 use quorate_core::comparison::is_small;
 use quorate_link::clock::Clock;
 use quorate_snapshot::Error;
 use quorate_snapshot::chain::{Built, Chain};
 
-use crate::output::progress::Bar;
+use crate::remote::Meter;
 
 /// The longest pause after a part.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A meter that flushes the temporary file after each part that is read from the backup. The kernel would otherwise
 /// write gigabytes at once, while etcd waits for its log.
-pub(super) struct Scratch {
-    bar: Bar,
+pub(crate) struct Scratch {
+    progress: Box<dyn Meter>,
     file: Mutex<Option<File>>,
 }
 
 impl Scratch {
-    pub(super) const fn new(bar: Bar) -> Self {
-        Self { bar, file: Mutex::new(None) }
+    pub(crate) const fn new(progress: Box<dyn Meter>) -> Self {
+        Self { progress, file: Mutex::new(None) }
     }
 
     /// Builds the database and reads every page of it.
-    pub(super) fn verify(&self, chain: &Chain) -> Result<Built, Error> {
+    pub(crate) fn verify(&self, chain: &Chain) -> Result<Built, Error> {
         let file = tempfile::tempfile()?;
         if !chain.size().is_some_and(is_small) {
             *self.file.lock() = Some(file.try_clone()?);
@@ -41,11 +40,11 @@ impl Scratch {
 
 impl Meter for Scratch {
     fn total(&self, bytes: u64) {
-        self.bar.total(bytes);
+        self.progress.total(bytes);
     }
 
     fn read(&self, bytes: u64) {
-        self.bar.read(bytes);
+        self.progress.read(bytes);
         if let Some(file) = &*self.file.lock() {
             let clock = Clock::start();
             // The file need not be durable, and what a disk loses of it fails the verification.
@@ -56,6 +55,6 @@ impl Meter for Scratch {
     }
 
     fn without(&self, text: &str) -> bool {
-        self.bar.without(text)
+        self.progress.without(text)
     }
 }
