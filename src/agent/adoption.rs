@@ -5,6 +5,11 @@
 //! `peer-ca.key`. Without that key the requests of all sites are written to `requests/`, and signed certificates are
 //! read from `signed/`.
 
+pub mod checks;
+pub mod facts;
+pub mod plan;
+pub mod settings;
+
 use std::path::{Path, PathBuf};
 
 use quorate_core::adopt::{CertificateKind, CertificateRequest};

@@ -4,6 +4,8 @@
 //! epoch. One seed starts with the newest reachable backup, with the most recent log of a member, or empty; all others
 //! join it as learners.
 
+pub mod loss;
+
 use std::sync::Arc;
 
 use crate::backup::{Copies, earlier};

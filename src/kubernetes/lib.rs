@@ -5,6 +5,7 @@
 
 pub mod active;
 pub mod client;
+pub mod connect;
 mod host;
 pub mod members;
 pub mod names;

@@ -8,13 +8,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
-use quorate_core::backup::{Copies, Earlier};
-use quorate_core::condition::{ConditionStatus, ConditionType, Status};
-use quorate_core::federation::member::IncarnationState;
-use quorate_core::federation::observed::SiteObservation;
+use quorate_core::backup::Earlier;
+use quorate_core::condition::Status;
 use quorate_core::federation::spec::{RestoreMode, RestoreSpec};
-use quorate_core::federation::view::SiteView;
-use quorate_core::id::{Confirmed, Revision, SiteName, Uid};
+use quorate_core::id::{SiteName, Uid};
+use quorate_core::recovery::loss::{Loss, Refusal, usable};
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
@@ -76,6 +74,16 @@ enum Origin {
     Nothing,
 }
 
+impl From<Origin> for RestoreMode {
+    fn from(origin: Origin) -> Self {
+        match origin {
+            Origin::Survivors => Self::Survivors,
+            Origin::Snapshot => Self::Snapshot,
+            Origin::Nothing => Self::Empty,
+        }
+    }
+}
+
 pub(super) async fn run(args: Args) -> Outcome {
     let clients = args.target.clients()?;
     let Some(client) = clients.first() else { return Ok(ExitCode::SUCCESS) };
@@ -94,8 +102,9 @@ pub(super) async fn run(args: Args) -> Outcome {
         &report.status,
         &sites.iter().collect::<Vec<_>>(),
         &candidates(&report.status, &report.earlier, args.uid)?,
-        args.from,
-    )?;
+        args.from.map(RestoreMode::from),
+    )
+    .map_err(|Refusal { text, hint }| Failure::message(Exit::Unsafe, text).hint(hint))?;
     let restore = RestoreSpec {
         mode: loss.mode,
         confirm: loss.confirm,
@@ -108,7 +117,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     if args.output == Plain::Table {
         let places = previews.iter().map(|preview| preview.places(args.dry_run)).collect::<String>();
-        print(&format!("{}\n{}{places}", loss.text(&full_name(status)), document::indented(&restore)));
+        print(&format!("{}\n{}{places}", describe(&loss, &full_name(status)), document::indented(&restore)));
     }
     let done = if args.dry_run {
         Done::default()
@@ -122,16 +131,6 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Table => done.text(),
     });
     Ok(ExitCode::SUCCESS)
-}
-
-/// The last report of a site, without what a recovery cannot use of it.
-fn usable(site: &SiteView, lost: &[SiteName]) -> Option<SiteObservation> {
-    let mut observation = site.observation.as_deref()?.clone();
-    if !site.reachable() {
-        observation.backup = None;
-        observation.members.retain(|_| !lost.contains(&site.name));
-    }
-    Some(observation)
 }
 
 /// The backups that may be restored: those of the record's uid, of the chosen one, or else of this name.
@@ -175,144 +174,38 @@ fn value(status: &Status, loss: &Loss, previews: &[Preview], done: &Done) -> Val
     json!({
         "federation": full_name(status), "mode": loss.mode, "confirm": loss.confirm,
         "savedRevision": loss.saved.map(|(revision, _)| revision), "seenRevision": loss.seen,
-        "lossRevisions": loss.revisions(), "lossSeconds": loss.seconds(),
+        "lossRevisions": loss.revisions(), "lossSeconds": seconds(loss),
         "digest": previews.first().map(|preview| preview.digest), "written": done.written, "done": done.lines.is_some(),
     })
 }
 
-/// The data loss of a recovery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Loss {
-    mode: RestoreMode,
-    confirm: Confirmed,
-    /// The newest revision that any reachable site has seen.
-    seen: Revision,
-    /// Up to which revision there is a backup, and when it was made.
-    saved: Option<(Revision, u64)>,
+/// The age of the backup, s: everything written after it is lost.
+fn seconds(loss: &Loss) -> Option<u64> {
+    let (_, at) = loss.saved.filter(|_| loss.mode == RestoreMode::Snapshot)?;
+    Some(Clock::unix_seconds().saturating_sub(at))
 }
 
-impl Loss {
-    fn of(
-        status: &Status,
-        sites: &[&SiteObservation],
-        earlier: &[Earlier],
-        from: Option<Origin>,
-    ) -> Result<Self, Failure> {
-        let refused = |text: String, hint: &str| Err(Failure::message(Exit::Unsafe, text).hint(hint));
-        let name = full_name(status);
-        let quorate = |c: &quorate_core::condition::Condition| {
-            c.kind == ConditionType::Quorate && c.status == ConditionStatus::True
-        };
-        let copies = || sites.iter().filter_map(|site| site.backup.as_ref());
-        // An etcd that lacks the state of its own backups has lost writes, however well it runs.
-        let diverged = copies().any(Copies::diverged);
-        if status.conditions.iter().any(quorate) && !diverged {
-            return refused(
-                format!("not recovered: {name} has quorum"),
-                "`quorate plan` shows what blocks it",
-            );
-        }
-        let newest = earlier.iter().max_by_key(|found| (found.deleted_at.is_none(), found.saved_at));
-        let Some(uid) = status.uid.or_else(|| Some(newest?.uid)) else {
-            let hint = "ask the agent of a site that has data or backups of it: --context, or --state-dir on its machine";
-            return refused(format!("this site has no record of {name}"), hint);
-        };
-        let members = || sites.iter().flat_map(|site| &site.members);
-        let held =
-            copies().filter(|copies| copies.chain.is_some() && copies.uid.is_none_or(|theirs| theirs == uid));
-        let stored = earlier
-            .iter()
-            .filter(|found| found.uid == uid)
-            .map(|found| (found.epoch, found.revision, found.saved_at));
-        let best = held.map(|copies| (copies.epoch, copies.last, copies.at_s)).chain(stored).max();
-        let epochs = sites.iter().map(|site| site.record.epoch).chain(best.map(|(epoch, ..)| epoch));
-        let (epoch, saved) =
-            (epochs.fold(status.epoch, Ord::max), best.map(|(_, revision, at)| (revision, at)));
-        let left = || {
-            members()
-                .filter(|member| matches!(member.state, IncarnationState::Voter | IncarnationState::Started))
-        };
-        let most_recent = left().filter_map(|member| Some(member.status.as_ref()?.revision)).max();
-        let lost = members().filter(|member| member.state == IncarnationState::Lost).count();
-        let mode = match (from, most_recent, saved) {
-            (Some(Origin::Nothing), ..) => RestoreMode::Empty,
-            (Some(Origin::Snapshot), ..) => RestoreMode::Snapshot,
-            (None, ..) if diverged => {
-                return refused(
-                    format!(
-                        "{name} and its backups have different histories, and each may have writes that the other lacks"
-                    ),
-                    "choose: --from snapshot goes back to the backups, --from survivors keeps what etcd has now",
-                );
-            }
-            (None, ..) if left().next().is_none() => RestoreMode::Snapshot,
-            // A member that was unreachable for days has older data than the backups.
-            (None, Some(most_recent), Some((saved, _))) if most_recent < saved => RestoreMode::Snapshot,
-            (None, None, Some((saved, _))) => {
-                let silent = left().map(|member| member.slot.to_string()).collect::<Vec<_>>().join(", ");
-                return refused(
-                    format!(
-                        "{silent} of {name} has data but does not run: whether they are newer than the newest backup (revision {saved}) is unknown"
-                    ),
-                    "start that member and try again, or choose: --from survivors, --from snapshot",
-                );
-            }
-            (Some(Origin::Survivors), ..)
-                if lost >= status.arithmetic.voters.max(1) && left().next().is_none() =>
-            {
-                return refused(
-                    format!("no member of {name} has its data"),
-                    "mount the volume of a member, or choose --from snapshot",
-                );
-            }
-            (Some(Origin::Survivors) | None, ..) => RestoreMode::Survivors,
-        };
-        if mode == RestoreMode::Snapshot && saved.is_none() {
-            return refused(
-                format!("no reachable site holds a backup of {name}"),
-                "start the agent of a site that does, or name the bucket in spec.backup.store",
-            );
-        }
-        let seen =
-            members().filter_map(|member| Some(member.status.as_ref()?.revision)).max().unwrap_or_default();
-        let confirm = Confirmed { uid, epoch: epoch.next() };
-        Ok(Self { mode, confirm, seen, saved })
-    }
-
-    /// How many revisions that reachable sites have seen are lost with a backup.
-    fn revisions(&self) -> Option<i64> {
-        let (saved, _) = self.saved.filter(|_| self.mode == RestoreMode::Snapshot)?;
-        Some((self.seen.0 - saved.0).max(0))
-    }
-
-    /// The age of the backup, s: everything written after it is lost.
-    fn seconds(&self) -> Option<u64> {
-        let (_, at) = self.saved.filter(|_| self.mode == RestoreMode::Snapshot)?;
-        Some(Clock::unix_seconds().saturating_sub(at))
-    }
-
-    fn text(&self, name: &str) -> String {
-        let what = match (self.mode, self.saved) {
-            (RestoreMode::Survivors, _) => format!(
-                "will be recovered from the most recent data of a surviving member: revision {} and everything after it in its log. Only \
+fn describe(loss: &Loss, name: &str) -> String {
+    let what = match (loss.mode, loss.saved) {
+        (RestoreMode::Survivors, _) => format!(
+            "will be recovered from the most recent data of a surviving member: revision {} and everything after it in its log. Only \
                  writes that reached none but the lost members are lost; there are none if this member was up to date.",
-                self.seen
-            ),
-            (RestoreMode::Snapshot, Some((revision, at))) => format!(
-                "will be restored from the newest backup, revision {revision}, made {} ({} s ago). EVERYTHING WRITTEN AFTER THAT IS LOST: {} \
+            loss.seen
+        ),
+        (RestoreMode::Snapshot, Some((revision, at))) => format!(
+            "will be restored from the newest backup, revision {revision}, made {} ({} s ago). EVERYTHING WRITTEN AFTER THAT IS LOST: {} \
                  revisions known here, and any that no reachable site has seen.",
-                time(at),
-                self.seconds().unwrap_or_default(),
-                self.revisions().unwrap_or_default()
-            ),
-            (RestoreMode::Snapshot, None) | (RestoreMode::Empty, _) => {
-                "will start empty. ALL DATA ARE LOST.".to_owned()
-            }
-        };
-        let mut text = wrap(&format!("{name} {what}"), 0, 110);
-        let kept = "The old members never run again; their data stay in the archive of their volumes. Clients see higher revisions and list all \
+            time(at),
+            seconds(loss).unwrap_or_default(),
+            loss.revisions().unwrap_or_default()
+        ),
+        (RestoreMode::Snapshot, None) | (RestoreMode::Empty, _) => {
+            "will start empty. ALL DATA ARE LOST.".to_owned()
+        }
+    };
+    let mut text = wrap(&format!("{name} {what}"), 0, 110);
+    let kept = "The old members never run again; their data stay in the archive of their volumes. Clients see higher revisions and list all \
                     keys again.";
-        let _ = write!(text, "\n\n{}\n", wrap(kept, 0, 110));
-        text
-    }
+    let _ = write!(text, "\n\n{}\n", wrap(kept, 0, 110));
+    text
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_agent::adoption::facts::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer, is_small};
 use quorate_api::config::SiteConfig;
-use quorate_core::comparison;
-use quorate_core::federation::observed::Alarm;
 use quorate_link::causes::chain;
 use quorate_link::etcd::client::{self, EtcdClient};
 use quorate_link::etcd::peer_port::{self, PeerPort};
@@ -25,66 +24,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const HASH_TIMEOUT: Duration = Duration::from_mins(2);
 /// The federation's uid in the certificate of the probe, before the federation exists.
 const PROBE_UID: &str = "00000000-0000-4000-8000-000000000000";
-
-/// The results.
-#[derive(Debug, Default)]
-pub(super) struct Facts {
-    /// PEM of the root that was given for the peer ports.
-    pub(super) peer_ca: String,
-    /// Client URLs that did not respond, and why.
-    pub(super) silent: Vec<(String, String)>,
-    /// The etcd according to the other URLs; none if no URL responded.
-    pub(super) seen: Option<ExaminedEtcd>,
-    /// Result of the probe of each peer port, by peer URL.
-    pub(super) peer_ports: BTreeMap<String, PeerAnswer>,
-    /// Why a site cannot reach a peer port, by peer URL and site; none = it can.
-    pub(super) reach: BTreeMap<String, BTreeMap<String, Option<String>>>,
-    /// Why this site's agent did not respond.
-    pub(super) agent: Option<String>,
-    /// Why this site has no etcd of that minor version; none = it has one, or the check was not possible.
-    pub(super) no_binary: Option<String>,
-}
-
-/// An external etcd.
-#[derive(Debug, Default)]
-pub(super) struct ExaminedEtcd {
-    /// The cluster id.
-    pub(super) cluster: u64,
-    /// The members by id; the list is linearizable.
-    pub(super) members: Vec<ExaminedMember>,
-    /// Why there is no linearizable list; `members` is then the local list of one member.
-    pub(super) stale: Option<String>,
-    /// Alarms that are raised.
-    pub(super) alarms: Vec<Alarm>,
-    /// Authentication: whether it is enabled, and whether the agents' user has full access.
-    pub(super) auth: Option<(bool, bool)>,
-}
-
-/// One member.
-#[derive(Debug)]
-pub(super) struct ExaminedMember {
-    pub(super) listed: client::Member,
-    /// The client URL at which it responds.
-    pub(super) endpoint: Option<String>,
-    /// The command line that started it; none if it is not available.
-    pub(super) command_line: Option<Vec<String>>,
-    pub(super) status: Option<client::Status>,
-    /// HashKV and compact revision, at the same revision for all members; none if not available.
-    pub(super) hash: Option<(u32, i64)>,
-}
-
-/// Result of the probe of a peer port.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum PeerAnswer {
-    /// It accepted a certificate of its CA.
-    Open,
-    /// Its certificate is trusted. Whether it accepts ours cannot be tested without the CA's key.
-    Vouched,
-    /// It rejects certificates of this CA, or its own certificate is not from --peer-ca.
-    Closed(String),
-    /// It does not respond.
-    Silent(String),
-}
 
 pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> Result<Facts, Failure> {
     let pair = Pair { cert: args.cert.clone(), key: args.key.clone() };
@@ -198,11 +137,6 @@ async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) 
         });
     }
     seen
-}
-
-/// Whether the database is small enough to hash it without an effect on clients.
-pub(super) fn is_small(status: &client::Status) -> bool {
-    comparison::is_small(status.db_size.cast_unsigned())
 }
 
 /// Probes the peer ports, with a certificate of their CA if --peer-ca-key is given.

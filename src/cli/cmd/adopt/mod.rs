@@ -2,15 +2,13 @@
 //! the agents need. The agents decide and perform the steps.
 
 mod examine;
-mod judge;
-mod model;
-mod settings;
 mod text;
 mod write;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use quorate_agent::adoption::checks::{Check, Verdict};
 use quorate_api::config::SiteConfig;
 use quorate_api::manifest::{self, Manifest};
 use quorate_core::condition::PlanLine;
@@ -23,7 +21,6 @@ use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
 use crate::output::{Plain, json, print};
-use judge::{Check, Verdict};
 
 /// Adopt an external etcd: add members at the sites, then remove the old members.
 ///
@@ -94,7 +91,7 @@ struct Report {
     cluster: String,
     cluster_id: Option<String>,
     version: Option<String>,
-    members: Vec<judge::Member>,
+    members: Vec<quorate_agent::adoption::checks::Member>,
     checks: Vec<Check>,
     plan: Vec<PlanLine>,
     /// The FederatedEtcd, the same for all sites.
@@ -111,7 +108,8 @@ pub(super) async fn run(args: Args) -> Outcome {
         let _spinner = Spinner::start("checking the etcd and its ports");
         examine::examine(&args, &site, &Client::new(site.socket())).await?
     };
-    let mut checks = judge::checks(&facts, &key, &site.site, args.peer_ca_key.is_some());
+    let mut checks =
+        quorate_agent::adoption::checks::checks(&facts, &key, &site.site, args.peer_ca_key.is_some());
     let manifest =
         facts.seen.as_ref().map(|seen| text::manifest(&args, &key, &site.site, &clusters, seen, &facts));
     let parsed = match &manifest {
@@ -121,12 +119,12 @@ pub(super) async fn run(args: Args) -> Outcome {
     let plan = match (&facts.seen, &parsed) {
         // The plan presumes that every member is alive.
         (Some(seen), Some(wanted)) if seen.members.iter().all(|m| m.status.is_some()) => {
-            model::plan(seen, wanted, &site.site)
+            quorate_agent::adoption::plan::plan(seen, wanted, &site.site)
         }
         _ => Vec::new(),
     };
     if let Some(wanted) = &parsed {
-        checks.extend(judge::names(wanted, &site));
+        checks.extend(quorate_agent::adoption::checks::names(wanted, &site));
     }
     let missing = checks.iter().filter(|check| check.verdict == Verdict::Missing).count();
     let mut written = Vec::new();
@@ -137,8 +135,8 @@ pub(super) async fn run(args: Args) -> Outcome {
         federation: key.to_string(),
         cluster: site.site.to_string(),
         cluster_id: facts.seen.as_ref().map(|seen| format!("{:x}", seen.cluster)),
-        version: facts.seen.as_ref().and_then(judge::minor),
-        members: facts.seen.as_ref().map(judge::members).unwrap_or_default(),
+        version: facts.seen.as_ref().and_then(quorate_agent::adoption::checks::minor),
+        members: facts.seen.as_ref().map(quorate_agent::adoption::checks::members).unwrap_or_default(),
         checks,
         plan,
         manifest,

@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 
+use quorate_agent::adoption::checks::{self, Verdict};
+use quorate_agent::adoption::facts::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
+use quorate_agent::adoption::plan;
 use quorate_link::etcd::client::{Header, Member, Status};
 
-use super::examine::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
-use super::judge::{self, Verdict};
-use super::{Args, model, read, text};
+use super::{Args, read, text};
 
 fn status(id: u64, version: &str) -> Status {
     Status {
@@ -82,7 +83,7 @@ fn args() -> Args {
 fn report(facts: &Facts) -> String {
     let (key, site) = (super::key("etcd/main").unwrap(), "east".parse().unwrap());
     let clusters = ["east", "west", "north"].map(|name| name.parse().unwrap());
-    let checks = judge::checks(facts, &key, &site, true);
+    let checks = checks::checks(facts, &key, &site, true);
     let seen = facts.seen.as_ref().unwrap();
     let manifest = text::manifest(&args(), &key, &site, &clusters, seen, facts);
     let missing = checks.iter().filter(|check| check.verdict == Verdict::Missing).count();
@@ -90,10 +91,10 @@ fn report(facts: &Facts) -> String {
         federation: key.to_string(),
         cluster: site.to_string(),
         cluster_id: Some("cdf8".to_owned()),
-        version: judge::minor(seen),
-        members: judge::members(seen),
+        version: checks::minor(seen),
+        members: checks::members(seen),
         checks,
-        plan: model::plan(seen, &read(&manifest).unwrap(), &site),
+        plan: plan::plan(seen, &read(&manifest).unwrap(), &site),
         manifest: Some(manifest),
         written: Vec::new(),
     };

@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
+use quorate_agent::adoption::checks::{self, Verdict};
+use quorate_agent::adoption::facts::{ExaminedEtcd, Facts};
+use quorate_agent::adoption::settings;
 use quorate_core::federation::spec::EtcdSettings;
 use quorate_core::id::{FederationKey, SiteName};
 
-use super::examine::{ExaminedEtcd, Facts};
-use super::judge::{self, Verdict};
-use super::{Args, Report, settings};
+use super::{Args, Report};
 use crate::output::table::{table, wrap};
 
 /// The `FederatedEtcd`: the same bytes for all sites.
@@ -33,7 +34,7 @@ pub(super) fn manifest(
             text.push_str("  allowSingleVoter: true\n");
         }
     }
-    if let Some(minor) = judge::minor(seen) {
+    if let Some(minor) = checks::minor(seen) {
         let _ = writeln!(text, "  version: {minor:?}");
     }
     text.push_str(&settings(args, seen));

@@ -1,6 +1,5 @@
 //! `quorate mesh`: sets up a mesh without cert-manager.
 
-mod address;
 mod connect;
 mod init;
 mod invite;

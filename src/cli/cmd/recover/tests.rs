@@ -1,8 +1,11 @@
-use quorate_core::federation::member::Process;
-use quorate_core::federation::observed::LocalMember;
-use quorate_core::id::{Epoch, IncarnationId, PeerUrl};
+use quorate_core::backup::{Copies, Earlier};
+use quorate_core::condition::Status;
+use quorate_core::federation::member::{IncarnationState, Process};
+use quorate_core::federation::observed::{LocalMember, SiteObservation};
+use quorate_core::federation::spec::{RestoreMode, RestoreSpec};
+use quorate_core::id::{Epoch, IncarnationId, PeerUrl, Revision, SiteName, Uid};
 
-use super::*;
+use super::{Loss, Origin, candidates, describe, document};
 use crate::cmd::status::tests::{fixture, stopped};
 
 fn restore(confirm: &str) -> RestoreSpec {
@@ -58,11 +61,11 @@ fn it_reports_what_would_be_lost_and_takes_the_least() {
     let dead = stopped();
     let loss = Loss::of(&dead, &[&west(Some(4_711))], &[], None).unwrap();
     assert_eq!((loss.mode, loss.revisions(), loss.confirm.epoch), (RestoreMode::Snapshot, Some(0), Epoch(2)));
-    let text = loss.text("etcd/main");
+    let text = describe(&loss, "etcd/main");
     assert!(text.contains("revision 4711, made 2023-11-14T22:13:20Z"), "{text}");
     let nothing = Loss::of(&dead, &[&west(None)], &[], None).unwrap_err();
     assert!(nothing.to_string().contains("no reachable site holds a backup"), "{nothing}");
-    assert_eq!(Loss::of(&dead, &[], &[], Some(Origin::Nothing)).unwrap().mode, RestoreMode::Empty);
+    assert_eq!(Loss::of(&dead, &[], &[], Some(Origin::Nothing.into())).unwrap().mode, RestoreMode::Empty);
 
     let mut left = west(Some(4_711));
     left.members.push(LocalMember {
@@ -93,8 +96,8 @@ fn it_reports_what_would_be_lost_and_takes_the_least() {
         let loss = Loss::of(&dead, &[&left], &[], None).unwrap();
         assert_eq!((loss.mode, loss.revisions()), (mode, lost));
     }
-    let loss = Loss::of(&dead, &[&left], &[], Some(Origin::Survivors)).unwrap();
-    let text = loss.text("etcd/main").replace('\n', " ");
+    let loss = Loss::of(&dead, &[&left], &[], Some(Origin::Survivors.into())).unwrap();
+    let text = describe(&loss, "etcd/main").replace('\n', " ");
     assert!(text.contains("revision 4710 and everything after it in its log"), "{text}");
 
     let healthy = Loss::of(&fixture(|_| {}), &[&left], &[], None).unwrap_err();

@@ -13,13 +13,14 @@ use quorate_core::id::{Generation, IncarnationId, Index, MemberId, PeerUrl, Revi
 use quorate_core::membership::{plan, safety};
 use quorate_core::node;
 
-use super::examine::ExaminedEtcd;
-use super::judge;
+use super::checks;
+use super::facts::ExaminedEtcd;
 
 /// Longer than any time that a rule requires.
 const LONG_MS: u64 = 60_000;
 
-pub(super) fn plan(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> Vec<PlanLine> {
+/// The steps from an external etcd to the members of a manifest, if `site` declares its endpoints.
+pub fn plan(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> Vec<PlanLine> {
     let view = view(seen, wanted, site);
     let (steps, _) = plan::plan(&view, &desired(wanted));
     let mut lines = plan_lines(&steps);
@@ -57,7 +58,7 @@ fn desired(wanted: &Manifest) -> Desired {
 }
 
 fn view(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> View {
-    let list = judge::list(seen);
+    let list = checks::list(seen);
     let leader = seen.members.iter().filter_map(|m| m.status.as_ref()).map(|s| MemberId(s.leader)).next();
     let members: Vec<MemberView> = list
         .iter()

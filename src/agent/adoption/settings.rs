@@ -33,7 +33,7 @@ const OWN: &[&str] = &[
 ];
 
 /// The settings on a command line, and the flags that `spec.etcd` cannot express.
-pub(super) fn of(command_line: &[String]) -> (EtcdSettings, Vec<String>) {
+pub fn of(command_line: &[String]) -> (EtcdSettings, Vec<String>) {
     let mut settings = EtcdSettings::default();
     let mut lost = Vec::new();
     let mut arguments = command_line.iter().skip(1).peekable();

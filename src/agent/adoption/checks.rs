@@ -13,7 +13,7 @@ use quorate_link::etcd::client;
 use quorate_link::etcd::convert::{self, version};
 use serde::Serialize;
 
-use super::examine::{self, ExaminedEtcd, ExaminedMember, Facts, PeerAnswer};
+use super::facts::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer, is_small};
 use super::settings;
 
 /// The oldest patch of each minor whose membership changes are known to be sound (docs/design/etcd.md).
@@ -22,7 +22,7 @@ const OLDEST: [(u16, u16, u16); 3] = [(3, 5, 30), (3, 6, 11), (3, 7, 0)];
 /// How a check ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Verdict {
+pub enum Verdict {
     /// Passed.
     Ok,
     /// Only the operator can check it.
@@ -33,25 +33,36 @@ pub(super) enum Verdict {
 
 /// One check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Check {
-    pub(super) what: &'static str,
-    pub(super) verdict: Verdict,
-    pub(super) found: String,
+pub struct Check {
+    /// The subject of the check.
+    pub what: &'static str,
+    /// How it ended.
+    pub verdict: Verdict,
+    /// What was found.
+    pub found: String,
+    /// What the operator has to do; empty if nothing.
     #[serde(skip_serializing_if = "str::is_empty")]
-    pub(super) remedy: String,
+    pub remedy: String,
 }
 
 /// A member, for the report.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Member {
-    pub(super) id: String,
-    pub(super) name: String,
-    pub(super) peer_url: String,
-    pub(super) endpoint: Option<String>,
-    pub(super) version: Option<String>,
-    pub(super) leader: bool,
-    pub(super) learner: bool,
+pub struct Member {
+    /// Its id, hexadecimal.
+    pub id: String,
+    /// Its name; empty if it was never started.
+    pub name: String,
+    /// Its peer URLs, separated by commas.
+    pub peer_url: String,
+    /// The client URL at which it responds.
+    pub endpoint: Option<String>,
+    /// Its version of etcd.
+    pub version: Option<String>,
+    /// Whether it is the raft leader.
+    pub leader: bool,
+    /// Whether it is a learner.
+    pub learner: bool,
 }
 
 fn ok(what: &'static str, found: impl Into<String>) -> Check {
@@ -75,7 +86,7 @@ fn all_of(what: &'static str, good: impl Into<String>, found: Vec<String>, remed
 }
 
 /// All checks, in the order in which faults are corrected.
-pub(super) fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key: bool) -> Vec<Check> {
+pub fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key: bool) -> Vec<Check> {
     let remedy = "check the URL, --cacert, --cert and --key";
     let silent = facts.silent.iter().map(|(url, error)| format!("{url}: {error}")).collect();
     let mut all = all_of("endpoints", "all that --endpoints names answer", silent, remedy);
@@ -204,7 +215,7 @@ fn versions(seen: &ExaminedEtcd) -> Vec<Check> {
 
 fn data(seen: &ExaminedEtcd) -> Vec<Check> {
     let voters: Vec<&ExaminedMember> = seen.members.iter().filter(|m| !m.listed.is_learner).collect();
-    if voters.iter().filter_map(|m| m.status.as_ref()).any(|status| !examine::is_small(status)) {
+    if voters.iter().filter_map(|m| m.status.as_ref()).any(|status| !is_small(status)) {
         return vec![ok(
             "data",
             "not compared: reading them would block writes of such a large etcd; the agents compare one member at a time",
@@ -311,7 +322,7 @@ fn reach(facts: &Facts) -> Vec<Check> {
 }
 
 /// What cannot be tested from here.
-pub(super) fn names(wanted: &Manifest, site: &SiteConfig) -> Vec<Check> {
+pub fn names(wanted: &Manifest, site: &SiteConfig) -> Vec<Check> {
     let own = wanted.layout.slots.iter().find(|slot| slot.site == site.site);
     let example = own.map(|slot| format!("{}.{}", slot.name(&wanted.key.name), site.peer_domain));
     let found = match example {
@@ -326,14 +337,14 @@ pub(super) fn names(wanted: &Manifest, site: &SiteConfig) -> Vec<Check> {
 }
 
 /// The minor that they run.
-pub(super) fn minor(seen: &ExaminedEtcd) -> Option<String> {
+pub fn minor(seen: &ExaminedEtcd) -> Option<String> {
     let status = seen.members.iter().find_map(|m| m.status.as_ref())?;
     let version = version(&status.version);
     Some(format!("{}.{}", version.major, version.minor))
 }
 
 /// The members, for the report.
-pub(super) fn members(seen: &ExaminedEtcd) -> Vec<Member> {
+pub fn members(seen: &ExaminedEtcd) -> Vec<Member> {
     let member = |m: &ExaminedMember| Member {
         id: format!("{:x}", m.listed.id),
         name: m.listed.name.clone(),

@@ -121,7 +121,7 @@ pub(super) struct Objects {
 
 impl Objects {
     /// Makes the Service `name` lead to an address.
-    pub(super) async fn lead(&self, name: &str, address: &Address) -> kube::Result<()> {
+    pub(super) async fn route(&self, name: &str, address: &Address) -> kube::Result<()> {
         let parameters = PatchParams::apply(MANAGER).force();
         self.services.patch(name, &parameters, &Patch::Apply(address.service(name))).await?;
         for family in FAMILIES {

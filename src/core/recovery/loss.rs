@@ -1,0 +1,138 @@
+//! Which data `quorate recover` proposes to start with, and what is lost with them. Pure.
+
+use crate::backup::{Copies, Earlier};
+use crate::condition::{ConditionStatus, ConditionType, Status};
+use crate::federation::member::IncarnationState;
+use crate::federation::observed::SiteObservation;
+use crate::federation::spec::RestoreMode;
+use crate::federation::view::SiteView;
+use crate::id::{Confirmed, Revision, SiteName};
+
+/// Why no recovery is proposed.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Refusal {
+    /// The cause.
+    pub text: String,
+    /// What the operator can do instead.
+    pub hint: &'static str,
+}
+
+/// The data loss of a recovery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Loss {
+    /// Where the data come from.
+    pub mode: RestoreMode,
+    /// The uid and the epoch that the operator confirms.
+    pub confirm: Confirmed,
+    /// The newest revision that any reachable site has seen.
+    pub seen: Revision,
+    /// Up to which revision there is a backup, and when it was made.
+    pub saved: Option<(Revision, u64)>,
+}
+
+impl Loss {
+    /// Chooses the most recent data, unless the operator has chosen `from`.
+    pub fn of(
+        status: &Status,
+        sites: &[&SiteObservation],
+        earlier: &[Earlier],
+        from: Option<RestoreMode>,
+    ) -> Result<Self, Refusal> {
+        let refused = |text: String, hint| Err(Refusal { text, hint });
+        let name = format!("{}/{}", status.namespace, status.name);
+        let quorate = |c: &crate::condition::Condition| {
+            c.kind == ConditionType::Quorate && c.status == ConditionStatus::True
+        };
+        let copies = || sites.iter().filter_map(|site| site.backup.as_ref());
+        // An etcd that lacks the state of its own backups has lost writes, however well it runs.
+        let diverged = copies().any(Copies::diverged);
+        if status.conditions.iter().any(quorate) && !diverged {
+            return refused(
+                format!("not recovered: {name} has quorum"),
+                "`quorate plan` shows what blocks it",
+            );
+        }
+        let newest = earlier.iter().max_by_key(|found| (found.deleted_at.is_none(), found.saved_at));
+        let Some(uid) = status.uid.or_else(|| Some(newest?.uid)) else {
+            let hint = "ask the agent of a site that has data or backups of it: --context, or --state-dir on its machine";
+            return refused(format!("this site has no record of {name}"), hint);
+        };
+        let members = || sites.iter().flat_map(|site| &site.members);
+        let held =
+            copies().filter(|copies| copies.chain.is_some() && copies.uid.is_none_or(|theirs| theirs == uid));
+        let stored = earlier
+            .iter()
+            .filter(|found| found.uid == uid)
+            .map(|found| (found.epoch, found.revision, found.saved_at));
+        let best = held.map(|copies| (copies.epoch, copies.last, copies.at_s)).chain(stored).max();
+        let epochs = sites.iter().map(|site| site.record.epoch).chain(best.map(|(epoch, ..)| epoch));
+        let (epoch, saved) =
+            (epochs.fold(status.epoch, Ord::max), best.map(|(_, revision, at)| (revision, at)));
+        let left = || {
+            members()
+                .filter(|member| matches!(member.state, IncarnationState::Voter | IncarnationState::Started))
+        };
+        let most_recent = left().filter_map(|member| Some(member.status.as_ref()?.revision)).max();
+        let lost = members().filter(|member| member.state == IncarnationState::Lost).count();
+        let mode = match (from, most_recent, saved) {
+            (Some(RestoreMode::Empty), ..) => RestoreMode::Empty,
+            (Some(RestoreMode::Snapshot), ..) => RestoreMode::Snapshot,
+            (None, ..) if diverged => {
+                return refused(
+                    format!(
+                        "{name} and its backups have different histories, and each may have writes that the other lacks"
+                    ),
+                    "choose: --from snapshot goes back to the backups, --from survivors keeps what etcd has now",
+                );
+            }
+            (None, ..) if left().next().is_none() => RestoreMode::Snapshot,
+            // A member that was unreachable for days has older data than the backups.
+            (None, Some(most_recent), Some((saved, _))) if most_recent < saved => RestoreMode::Snapshot,
+            (None, None, Some((saved, _))) => {
+                let silent = left().map(|member| member.slot.to_string()).collect::<Vec<_>>().join(", ");
+                return refused(
+                    format!(
+                        "{silent} of {name} has data but does not run: whether they are newer than the newest backup (revision {saved}) is unknown"
+                    ),
+                    "start that member and try again, or choose: --from survivors, --from snapshot",
+                );
+            }
+            (Some(RestoreMode::Survivors), ..)
+                if lost >= status.arithmetic.voters.max(1) && left().next().is_none() =>
+            {
+                return refused(
+                    format!("no member of {name} has its data"),
+                    "mount the volume of a member, or choose --from snapshot",
+                );
+            }
+            (Some(RestoreMode::Survivors) | None, ..) => RestoreMode::Survivors,
+        };
+        if mode == RestoreMode::Snapshot && saved.is_none() {
+            return refused(
+                format!("no reachable site holds a backup of {name}"),
+                "start the agent of a site that does, or name the bucket in spec.backup.store",
+            );
+        }
+        let seen =
+            members().filter_map(|member| Some(member.status.as_ref()?.revision)).max().unwrap_or_default();
+        let confirm = Confirmed { uid, epoch: epoch.next() };
+        Ok(Self { mode, confirm, seen, saved })
+    }
+
+    /// How many revisions that reachable sites have seen are lost with a backup.
+    pub fn revisions(&self) -> Option<i64> {
+        let (saved, _) = self.saved.filter(|_| self.mode == RestoreMode::Snapshot)?;
+        Some((self.seen.0 - saved.0).max(0))
+    }
+}
+
+/// The last report of a site, without what a recovery cannot use of it.
+pub fn usable(site: &SiteView, lost: &[SiteName]) -> Option<SiteObservation> {
+    let mut observation = site.observation.as_deref()?.clone();
+    if !site.reachable() {
+        observation.backup = None;
+        observation.members.retain(|_| !lost.contains(&site.name));
+    }
+    Some(observation)
+}
