@@ -9,9 +9,9 @@ cd "$root"
 
 edit=${1:-}
 case $edit in
-  rule) file=src/core/membership/disruption.rs usual=(make check) ;;
+  rule) file=src/core/restart/token.rs usual=(make check) ;;
   agent) file=src/agent/registry.rs usual=(make test ARGS=membership::replace::a_wiped_follower) ;;
-  kubernetes) file=src/agent/kubernetes/runtime.rs usual=(make test-all ARGS=kubernetes::losses::a_pod_is_deleted) ;;
+  kubernetes) file=src/kubernetes/runtime.rs usual=(make test-all ARGS=kubernetes::losses::a_pod_is_deleted) ;;
   *) die "usage: edit-time.sh rule|agent|kubernetes [COMMAND...]" ;;
 esac
 shift

@@ -22,14 +22,14 @@ while read -r file; do
 done < <(find "$root/src/snapshot/tests/fixtures" -type f -path '*/v2/*')
 for file in "$root"/src/api/fuzz/corpus/*; do seed documents "$file" {0..10}; done
 for file in "$root"/src/api/testdata/{good,bad}/*.yaml; do seed documents "$file" 11 12; done
-strangers=$root/src/link/fuzz/corpus
-seed strangers "$strangers/leaf.pem" 0
-seed strangers "$strangers/root.pem" 0
-seed strangers "$strangers/leaf.der" 1
-seed strangers "$strangers/token.json" 2
-seed strangers "$strangers/token.txt" 3
-seed strangers "$strangers/card.json" 4
-seed strangers "$strangers/identity.txt" 5
+untrusted=$root/src/link/fuzz/corpus
+seed untrusted "$untrusted/leaf.pem" 0
+seed untrusted "$untrusted/root.pem" 0
+seed untrusted "$untrusted/leaf.der" 1
+seed untrusted "$untrusted/token.json" 2
+seed untrusted "$untrusted/token.txt" 3
+seed untrusted "$untrusted/card.json" 4
+seed untrusted "$untrusted/identity.txt" 5
 
 # The flags of `cargo fuzz` that a stable compiler accepts, so that neither cargo-fuzz nor a nightly compiler is needed.
 # An explicit target keeps the flags away from build scripts.
@@ -37,7 +37,7 @@ flags='-Cpasses=sancov-module -Ccodegen-units=1'
 for option in level=4 inline-8bit-counters pc-table trace-compares; do flags+=" -Cllvm-args=-sanitizer-coverage-$option"; done
 host=$(rustc -vV | sed -n 's/^host: //p')
 export RUSTFLAGS=$flags CARGO_TARGET_DIR=$(cache_dir)/fuzz-target
-for target in snapshot/fuzz:parsers api/fuzz:documents link/fuzz:strangers; do
+for target in snapshot/fuzz:parsers api/fuzz:documents link/fuzz:untrusted; do
   (cd "$root/src/${target%:*}" && cargo build --release --target "$host" >&2)
   "$CARGO_TARGET_DIR/$host/release/${target#*:}" "$work/${target#*:}" -max_total_time=$((seconds / 3)) -rss_limit_mb=2048 -timeout=20 >&2
 done

@@ -27,11 +27,11 @@ named=$({ grep -oE '::etcd_3_[0-9]+\b' <<<"$*" || true; } | sed 's/::etcd_3_/3./
 [[ -z $named ]] || export QUORATE_MINORS=${QUORATE_MINORS:-$named}
 export QUORATE_SUITE=$suite
 profile=default jobs=$(cases_at_once) programs=(--test cases) filter='all()'
-backups='package(=quorate-cases) | package(=quorate-snapshot) | (package(=quorate-link) & (binary(backup) | binary(database)))'
+backups='package(=quorate-cases) | package(=quorate-snapshot) | package(=quorate-backup)'
 case $suite in
   gate | all) [[ $# -gt 0 && $1 != -* ]] || programs=(--tests) ;;
   snapshot) programs=(--tests) filter=$backups ;;
-  backup) programs=(--tests) filter="$backups | ((package(=quorate-core) | package(=quorate-agent)) & test(/backup|recovery/))" ;;
+  backup) programs=(--tests) filter="$backups | ((package(=quorate-core) | package(=quorate-sim) | package(=quorate-agent)) & test(/backup|recovery/))" ;;
   # It measures gaps, which more cases on the same processors would lengthen.
   day2) profile=measure jobs=$((jobs * 2 / 3)) ;;
 esac

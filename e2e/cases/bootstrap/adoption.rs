@@ -29,7 +29,7 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("three_external_members", three),
         Case::new("extended_and_returned", given_back),
         Case::new("agents_die_meanwhile", agents_die),
-        Case::new("signed_by_hand_as_the_page_says", as_documented),
+        Case::new("signed_by_hand_as_documented", as_documented),
     ],
 );
 

@@ -30,7 +30,7 @@ const UP: Duration = Duration::from_mins(1);
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
     &[Suite::Operations],
-    &[Case::new("every_command_does_what_the_page_says", every_command).on(&[Minor::V3_6])],
+    &[Case::new("every_command_works_as_documented", every_command).on(&[Minor::V3_6])],
 );
 
 /// The part of systemd that the pages need: it starts the command of the unit, and a restart leaves its children alone.

@@ -16,22 +16,24 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("executor_killed::before_the_proposal_and_while_it_is_written", |minor| {
             killed(
                 minor,
-                &["1 ProveRole", "2 Collect", "3 Look", "4 Propose", "4 ProposeOwn"],
+                &["1 ProveRole", "2 Collect", "3 Observe", "4 Propose", "4 ProposeLocal"],
                 &["5 MarkSent"],
             )
         }),
         Case::new("executor_killed::around_the_fence_and_the_call", |minor| {
             killed(minor, &["6 ProveRole"], &["7 Send"])
         }),
-        Case::new("executor_killed::after_the_call", |minor| killed(minor, &["8 ProveRole"], &["9 Tell"])),
+        Case::new("executor_killed::after_the_call", |minor| {
+            killed(minor, &["8 ProveRole"], &["9 SendResolution"])
+        }),
         Case::new("executor_killed::while_the_result_is_published", |minor| {
-            killed(minor, &["9 TellOwn"], &["10 Finish"])
+            killed(minor, &["9 ResolveLocal"], &["10 Finish"])
         }),
         Case::new("executor_killed::while_it_resolves_what_it_left", |minor| {
             killed(
                 minor,
                 &["5 MarkSent", "4 Wait", "7 Propose", "10 Send"],
-                &["8 ProveRole", "6 Look", "7 Tell"],
+                &["8 ProveRole", "6 Observe", "7 SendResolution"],
             )
         }),
         Case::new("executor_killed::while_it_moves_leadership", moving),
@@ -115,7 +117,7 @@ async fn dies_at(federation: &TestFederation, moments: &[String], spec: &str, sl
 fn arm(federation: &TestFederation, moment: &str) -> Result<()> {
     let also = match moment.split_once(' ') {
         Some((_, late @ "7 Propose")) => format!("\nVoid {late}"),
-        Some((step, "1 ProveRole" | "2 Collect" | "3 Look")) => format!("\n{step} 4 Propose"),
+        Some((step, "1 ProveRole" | "2 Collect" | "3 Observe")) => format!("\n{step} 4 Propose"),
         Some((step @ "MoveLeader", "4 ProveRole")) => format!("\n{step} 5 Send"),
         Some((step, "10 Send")) => format!("\n{step} 7 Send"),
         _ => String::new(),

@@ -96,7 +96,7 @@ fn s20(minor: Minor) -> Result<Outcome> {
     // Two runs, as two hand-overs in five minutes would freeze the membership (I13). The agent dies with the intent not
     // sent, the answer not recorded, the result not published, and the answer to the promotion not recorded.
     dying(minor, ["AddLearner 5 MarkSent", "AddLearner 8 ProveRole"])?;
-    dying(minor, ["AddLearner 9 TellOwn", "Promote 8 ProveRole"])
+    dying(minor, ["AddLearner 9 ResolveLocal", "Promote 8 ProveRole"])
 }
 
 /// After the first of these moments the dead agent returns in time; after the second another one has taken over.

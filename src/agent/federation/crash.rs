@@ -26,18 +26,18 @@ pub(crate) fn arm(state_dir: &Path) {
 fn name(moment: &Moment) -> &'static str {
     let effect = match moment {
         Moment::Before(effect) => effect.as_ref(),
-        Moment::ProposeLocal => return "ProposeOwn",
-        Moment::ResolveLocal => return "TellOwn",
+        Moment::ProposeLocal => return "ProposeLocal",
+        Moment::ResolveLocal => return "ResolveLocal",
     };
     match effect {
         Effect::ProveRole => "ProveRole",
         Effect::Collect(_) => "Collect",
-        Effect::Observe => "Look",
+        Effect::Observe => "Observe",
         Effect::Propose(..) => "Propose",
         Effect::MarkSent(..) => "MarkSent",
         Effect::Send { .. } => "Send",
         Effect::Wait(_) => "Wait",
-        Effect::SendResolution(..) => "Tell",
+        Effect::SendResolution(..) => "SendResolution",
         Effect::Finish(_) => "Finish",
     }
 }

@@ -117,8 +117,8 @@ impl Controller {
             self.last.closed = window::open(&view, &desired).err();
             self.set_view(Some(Arc::clone(&view)));
             self.restarts.queue = restart::queue(&view, &desired);
-            self.update(&view, &desired);
-            self.reclaim(&view);
+            self.advance_upgrade(&view, &desired);
+            self.reclaim_space(&view);
             self.last.active = self.record.hibernated.is_none() && self.wants(&view, &desired);
             self.execute(&view, &desired);
         } else {

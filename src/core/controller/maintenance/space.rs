@@ -90,7 +90,7 @@ impl Controller {
     }
 
     /// Takes the next step that is this site's.
-    pub(crate) fn reclaim(&mut self, view: &View) {
+    pub(crate) fn reclaim_space(&mut self, view: &View) {
         if let Some((slot, member, before)) = self.space.running.as_deref()
             && let Some(m) = view.member(*member)
             && m.liveness.alive()

@@ -100,7 +100,7 @@ impl Updating {
 
 impl Controller {
     /// Takes the next move that is this site's.
-    pub(crate) fn update(&mut self, view: &View, desired: &Desired) {
+    pub(crate) fn advance_upgrade(&mut self, view: &View, desired: &Desired) {
         let (next, version) = (upgrade::next(view, desired), &desired.options.version);
         let strays =
             |report: &MemberReport| report.granted.as_ref().is_some_and(|granted| granted != version);

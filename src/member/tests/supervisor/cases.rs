@@ -28,7 +28,7 @@ pub(crate) const ALL: &[(&str, Case)] = &[
     ("a_seed_grant_starts_an_etcd_that_outlives_its_own_death", || Box::pin(seed())),
     ("etcd_dies_with_its_supervisor_and_the_next_one_resumes_alone", || Box::pin(supervisor())),
     ("a_wiped_etcd_directory_is_noticed_and_refused", || Box::pin(wiped())),
-    ("a_joined_etcd_directory_is_refused_when_wiped_or_foreign", || Box::pin(joined())),
+    ("a_joined_etcd_directory_is_refused_when_wiped_or_of_another_member", || Box::pin(joined())),
     ("clients_leave_an_etcd_before_its_restart_unless_it_is_the_only_voter", || Box::pin(hand_over())),
     ("the_mark_of_a_running_etcd_follows_a_new_term", || Box::pin(new_term())),
     ("an_etcd_3_6_that_joins_by_a_snapshot_serves_soon", || Box::pin(joiners("3.6"))),
@@ -38,7 +38,7 @@ pub(crate) const ALL: &[(&str, Case)] = &[
     ("a_fenced_etcd_never_starts_again", || Box::pin(fenced())),
     ("the_etcd_member_api_admits_its_own_agent_only", || Box::pin(outsiders())),
     ("clients_of_an_etcd_ask_for_backups_at_a_borrowed_port", || Box::pin(borrowed())),
-    ("etcd_reports_and_logs_are_told", || Box::pin(reported())),
+    ("etcd_reports_and_logs_are_sent", || Box::pin(reported())),
     ("etcd_starts_again_after_an_upgrade_replaced_the_program", || Box::pin(upgraded())),
     ("a_missing_etcd_is_reported_with_its_remedy", || Box::pin(no_binary())),
 ];
