@@ -169,12 +169,41 @@ fn filter(level: &str) -> Result<EnvFilter, Error> {
         None => known(part.trim()),
         Some((module, word)) => !module.is_empty() && known(word),
     });
-    if fine { EnvFilter::builder().parse(level).map_err(|_| bad()) } else { Err(bad()) }
+    if fine { EnvFilter::builder().parse(with_aliases(level)).map_err(|_| bad()) } else { Err(bad()) }
+}
+
+/// Crates whose messages a level also selects by the module path that they have in version 0.2.
+const ALIASES: [(&str, &str); 4] = [
+    ("quorate_agent::kubernetes", "quorate_kubernetes"),
+    ("quorate_agent::kubernetes::gardener", "quorate_gardener"),
+    ("quorate_link::backup", "quorate_backup"),
+    ("quorate_link::store", "quorate_backup::store"),
+];
+
+/// Adds the directives that [`ALIASES`] imply. They come first, so that those of the operator replace them.
+fn with_aliases(level: &str) -> String {
+    let implied = ALIASES.iter().filter_map(|(alias, target)| {
+        let directives = level.split(',').filter_map(|part| part.trim().split_once('='));
+        let matching =
+            directives.filter(|(module, _)| alias.starts_with(module) && !target.starts_with(module));
+        matching.max_by_key(|(module, _)| module.len()).map(|(_, word)| format!("{target}={word},"))
+    });
+    implied.collect::<String>() + level
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_level_for_the_agent_also_holds_for_kubernetes_and_gardener() {
+        let directives = |level| filter(level).unwrap().to_string();
+        assert_eq!(directives("info"), "info");
+        assert_eq!(
+            directives("info,quorate_agent=debug,quorate_gardener=warn"),
+            "quorate_kubernetes=debug,quorate_gardener=warn,quorate_agent=debug,info"
+        );
+    }
 
     #[derive(Clone, Default)]
     struct Buffer(Arc<Mutex<Vec<u8>>>);
