@@ -95,7 +95,7 @@ fn try_all(due: &[&Function], folder: &Path, record: &mut Record) -> Result<(), 
     for (_, function) in due.iter().enumerate().filter(|(i, _)| woven.number_of(*i) == 0) {
         record.learn(function, 0, &[]);
     }
-    let trials = Trials::prepare(shop.build()?)?;
+    let trials = Trials::prepare(&shop.build()?)?;
     let mut outcomes: BTreeMap<usize, (usize, Vec<String>)> = BTreeMap::new();
     trials.run(&woven, |number, caught| {
         let (i, index) = woven.origin(number);

@@ -1,7 +1,7 @@
 //! Finds the tests that reach a function, and whether one of them fails with a mutant.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,6 +16,7 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMORY: &str = "--as=4294967296";
 
 struct Test {
+    program: PathBuf,
     name: String,
     took: Duration,
     reached: BTreeSet<usize>,
@@ -23,41 +24,46 @@ struct Test {
 
 /// See the module.
 pub(crate) struct Trials {
-    program: PathBuf,
     /// Sorted by duration, the fastest first.
     tests: Vec<Test>,
 }
 
 impl Trials {
     /// Runs each test alone, to record which functions it reaches.
-    pub(crate) fn prepare(program: PathBuf) -> Result<Self, Failure> {
-        let list = Command::new(&program).args(["--list", "--format", "terse"]).output()?;
-        let names = String::from_utf8(list.stdout)?;
-        let names: Vec<&str> = names.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+    pub(crate) fn prepare(programs: &[PathBuf]) -> Result<Self, Failure> {
+        let mut names = Vec::new();
+        for program in programs {
+            let list = Command::new(program).args(["--list", "--format", "terse"]).output()?;
+            let list = String::from_utf8(list.stdout)?;
+            names.extend(
+                list.lines().filter_map(|line| Some((program, line.strip_suffix(": test")?.to_owned()))),
+            );
+        }
         let tests = Mutex::new(Vec::new());
         side_by_side(names.len(), |i| {
+            let (program, name) = &names[i];
             let file = program.with_extension(format!("reached-{i}"));
             let start = now();
-            let output = Command::new(&program)
-                .args(["--exact", names[i]])
+            let output = Command::new(program)
+                .args(["--exact", name])
                 .env("QUORATE_REACHED", &file)
                 .env_remove("QUORATE_SUITE")
                 .output()?;
             let took = start.elapsed();
             if !output.status.success() {
-                return Err(format!("{} fails without a mutant", names[i]).into());
+                return Err(format!("{name} fails without a mutant").into());
             }
             let reached = std::fs::read_to_string(&file).unwrap_or_default();
             let _ = std::fs::remove_file(&file);
             let reached = reached.lines().map(str::parse).collect::<Result<_, _>>()?;
-            lock(&tests).push(Test { name: names[i].to_owned(), took, reached });
+            lock(&tests).push(Test { program: (*program).clone(), name: name.clone(), took, reached });
             Ok(())
         })?;
         let mut tests = tests.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
         tests.sort_by_key(|test| test.took);
         let total: Duration = tests.iter().map(|test| test.took).sum();
         eprintln!("{} tests, {:.1} s one after the other", tests.len(), total.as_secs_f64());
-        Ok(Self { program, tests })
+        Ok(Self { tests })
     }
 
     /// Tries each mutant, and reports whether a test failed.
@@ -83,24 +89,26 @@ impl Trials {
         let mut tests = self.tests.iter().filter(|test| test.reached.contains(&function)).peekable();
         let mut limit = Duration::from_millis(100);
         while tests.peek().is_some() {
-            let (mut group, mut took) = (Vec::new(), Duration::ZERO);
+            let (mut group, mut took) = (BTreeMap::<_, Vec<_>>::new(), Duration::ZERO);
             while let Some(test) = tests.next_if(|test| group.is_empty() || took + test.took <= limit) {
                 took += test.took;
-                group.push(test.name.as_str());
+                group.entry(&test.program).or_default().push(test.name.as_str());
             }
-            if !self.pass(&group, mutant, TRIAL_TIMEOUT + took * 10)?.status.success() {
-                return Ok(true);
+            for (program, names) in group {
+                if !Self::pass(program, &names, mutant, TRIAL_TIMEOUT + took * 10)?.status.success() {
+                    return Ok(true);
+                }
             }
             limit *= 4;
         }
         Ok(false)
     }
 
-    fn pass(&self, tests: &[&str], mutant: usize, timeout: Duration) -> Result<Output, Failure> {
+    fn pass(program: &Path, tests: &[&str], mutant: usize, timeout: Duration) -> Result<Output, Failure> {
         let command = ["prlimit", MEMORY, "timeout", &timeout.as_secs().to_string()].map(str::to_owned);
         Ok(Command::new(&command[0])
             .args(&command[1..])
-            .arg(&self.program)
+            .arg(program)
             .args(["--test-threads", "1", "--exact"])
             .args(tests)
             .env("QUORATE_MUTANT", mutant.to_string())

@@ -1,4 +1,4 @@
-//! Builds the mutants in a copy of this crate with a target folder of its own.
+//! Builds the mutants in a copy of the core and the simulator, with a target folder of its own.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,8 @@ use crate::weave::Woven;
 
 /// The error of the compiler for a call of an ordinary function in a `const` one.
 const NOT_CONST: &str = "E0015";
+/// The simulator, relative to the core. Its scripts test the mutants too.
+const SIM: &str = "../sim";
 
 /// The function that woven functions call. It records each function that a test reaches once.
 const CHOICE: &str = r#"
@@ -42,7 +44,7 @@ pub(crate) struct Workshop {
 }
 
 impl Workshop {
-    /// Creates a workspace with this crate alone.
+    /// Creates a workspace with these two crates alone.
     pub(crate) fn open(core: &Path, folder: &Path) -> Result<Self, Failure> {
         let root = core.ancestors().nth(2).ok_or("no workspace around the crate")?;
         std::fs::create_dir_all(folder)?;
@@ -50,7 +52,10 @@ impl Workshop {
         let manifest = std::fs::read_to_string(root.join("Cargo.toml"))?;
         let (before, rest) = manifest.split_once("\nmembers = [").ok_or("no members")?;
         let (_, after) = rest.split_once(']').ok_or("no end of the members")?;
-        std::fs::write(folder.join("Cargo.toml"), format!("{before}\nmembers = [\"src/core\"]{after}"))?;
+        std::fs::write(
+            folder.join("Cargo.toml"),
+            format!("{before}\nmembers = [\"src/core\", \"src/sim\"]{after}"),
+        )?;
         // Some tests read the pages to which reasons refer.
         let docs = folder.join("docs");
         if !docs.exists() {
@@ -61,13 +66,14 @@ impl Workshop {
 
     fn cargo(&self, command: &str, more: &[&str]) -> Result<(bool, Vec<Value>), Failure> {
         let output = Command::new("cargo")
-            .args([command, "--quiet", "--lib", "--all-features", "--message-format", "json"])
+            .args([command, "--quiet", "--lib", "--workspace", "--message-format", "json"])
             .args(more)
             // Mutants leave much code unused, and each runs for about a second only.
             .args(["--config", "profile.dev.package.quorate-core.opt-level=1"])
+            .args(["--config", "profile.dev.package.quorate-sim.opt-level=1"])
             .env("RUSTFLAGS", "--cap-lints allow")
             .env("CARGO_TARGET_DIR", self.folder.join("target"))
-            .current_dir(self.folder.join("src/core"))
+            .current_dir(&self.folder)
             .stderr(Stdio::inherit())
             .output()?;
         let lines = String::from_utf8(output.stdout)?;
@@ -78,15 +84,17 @@ impl Workshop {
     /// Writes the woven files, and returns the mutants that do not compile.
     pub(crate) fn check(&self, woven: &mut Woven) -> Result<BTreeSet<usize>, Failure> {
         self.fill(Path::new(""), woven)?;
+        self.fill(Path::new(SIM), woven)?;
         let (good, messages) = self.cargo("check", &["--profile", "test"])?;
         // A woven function is not `const`, so its callers in other files cannot be either.
         let errors = messages.iter().map(|line| &line["message"]);
         let calls = errors.filter(|message| message["code"]["code"] == NOT_CONST);
-        let mut files =
-            calls.filter_map(|call| call["spans"][0]["file_name"].as_str()?.strip_prefix("src/core/"));
-        if let Some(file) = files.find(|file| !woven.files.contains_key(*file)) {
-            let text = std::fs::read_to_string(self.core.join(file))?;
-            woven.files.insert(file.to_owned(), text.replace("const fn", "fn"));
+        let mut files = calls
+            .filter_map(|call| call["spans"][0]["file_name"].as_str())
+            .map(|file| file.replace("src/core/", "").replace("src/sim", SIM));
+        if let Some(file) = files.find(|file| !woven.files.contains_key(file)) {
+            let text = std::fs::read_to_string(self.core.join(&file))?;
+            woven.files.insert(file, text.replace("const fn", "fn"));
             return self.check(woven);
         }
         let mut broken = BTreeSet::new();
@@ -111,20 +119,24 @@ impl Workshop {
         Ok(broken)
     }
 
-    /// Builds the program with the tests.
-    pub(crate) fn build(&self) -> Result<PathBuf, Failure> {
+    /// Builds the programs with the tests, one for each crate.
+    pub(crate) fn build(&self) -> Result<Vec<PathBuf>, Failure> {
         let (good, messages) = self.cargo("test", &["--no-run"])?;
-        let program = messages.iter().find_map(|line| line["executable"].as_str());
-        match program {
-            Some(program) if good => Ok(program.into()),
-            _ => Err("the tests do not build".into()),
-        }
+        let programs = messages.iter().filter_map(|line| line["executable"].as_str());
+        if good { Ok(programs.map(PathBuf::from).collect()) } else { Err("the tests do not build".into()) }
     }
 
     /// Copies a folder of the crate, with the woven files. Unchanged files are not written, which avoids another build.
     fn fill(&self, below: &Path, woven: &Woven) -> Result<(), Failure> {
         let to = self.folder.join("src/core");
         std::fs::create_dir_all(to.join(below))?;
+        for entry in std::fs::read_dir(to.join(below))? {
+            // A module that has become a folder must not exist as a file too.
+            let entry = entry?;
+            if entry.file_type()?.is_file() && !self.core.join(below).join(entry.file_name()).exists() {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
         for entry in std::fs::read_dir(self.core.join(below))? {
             let entry = entry?;
             let path = below.join(entry.file_name());

@@ -26,7 +26,8 @@ case ${1:-} in
     mkdir -p "$work"
     PATH="$tools:$PATH" cargo mutants --list --json --package quorate-core --file 'src/core/membership/*.rs' --file src/core/rotation.rs \
       --file 'src/core/intent/*.rs' --file 'src/core/executor/*.rs' --file src/core/ballot.rs --file src/core/identity.rs \
-      --file src/core/recovery.rs --file src/core/restart.rs --file src/core/served.rs --file src/core/trust.rs >"$work/list.json"
+      --file src/core/recovery.rs --file src/core/restart.rs --file 'src/core/restart/*.rs' \
+      --file src/core/served.rs --file src/core/trust.rs >"$work/list.json"
     cargo run --quiet -p quorate-mutants -- "$work/list.json" "$work" "${@:2}"
     ;;
   *) die "usage: proof.sh mutants|exhaustive" ;;
