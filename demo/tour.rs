@@ -28,7 +28,7 @@ const VOTERS: usize = 3;
 const QUORATE: Duration = Duration::from_mins(1);
 const SETTLED: Duration = Duration::from_mins(5);
 const FAILOVER: Duration = Duration::from_secs(30);
-/// Between two kills.
+/// Time between two kills.
 const BETWEEN: Duration = Duration::from_secs(1);
 /// Longer than the minimum time between two changes, so that each loss is measured in an idle cluster.
 const STABLE: Duration = Duration::from_secs(6);

@@ -189,7 +189,7 @@ impl Watch {
     async fn poll_etcd(self, site: Site) {
         let mut known = None;
         loop {
-            // After a failure the client is made anew: the site may have other certificates by then.
+            // After a failure the client is created again: the site may have other certificates by then.
             let client = if known.is_some() { known.take() } else { site.client().await.ok() };
             if let Some(client) = client
                 && let Ok(status) = client.with_deadline(Duration::from_secs(1)).status().await

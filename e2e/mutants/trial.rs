@@ -22,7 +22,7 @@ struct Test {
     reached: BTreeSet<usize>,
 }
 
-/// See the module.
+/// All tests, with the functions that each one reaches.
 pub(crate) struct Trials {
     /// Sorted by duration, the fastest first.
     tests: Vec<Test>,

@@ -37,7 +37,7 @@ pub(crate) fn chosen(function: usize) -> u32 {
 }
 "#;
 
-/// See the module.
+/// The workspace in which the mutants are built.
 pub(crate) struct Workshop {
     core: PathBuf,
     folder: PathBuf,

@@ -34,7 +34,7 @@ pub struct Wanted {
     pub missing: bool,
 }
 
-/// See the module; cheap to clone.
+/// The certificates that the CA of an external etcd signs for this site; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct AdoptionFiles {
     peers: ExternalPeers,

@@ -62,7 +62,7 @@ pub struct ExternalAccess {
     pub credentials: PathBuf,
 }
 
-/// See the module.
+/// The clients for the client ports and peer ports of one federation's members.
 pub struct EtcdPorts {
     federation: FederationKey,
     pki: SitePki,

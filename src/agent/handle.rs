@@ -75,12 +75,12 @@ impl Handle {
         self.inbox.is_closed()
     }
 
-    /// The last snapshot.
+    /// The state that the task has published last.
     pub fn published(&self) -> Arc<Published> {
         Arc::clone(&self.published.borrow())
     }
 
-    /// A receiver for all following snapshots.
+    /// A receiver for each state that the task publishes from now on.
     pub fn watch(&self) -> watch::Receiver<Arc<Published>> {
         self.published.clone()
     }

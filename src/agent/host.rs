@@ -68,7 +68,7 @@ pub struct Opened {
     pub stop: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
-/// See the module.
+/// Opens federations with the adapters of one runtime.
 pub trait Host: Send + Sync + 'static {
     /// Reserves ports for a federation that is declared here, before it is opened.
     fn reserve<'a>(&'a self, federation: &'a FederationKey) -> BoxFuture<'a, ()>;

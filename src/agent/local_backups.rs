@@ -38,7 +38,7 @@ const FREE: u64 = 1 << 30;
 /// The answer to an offer for a restore that comes too early.
 pub(crate) const STILL_READING: &str = "the files here are not read for this restore yet";
 
-/// See the module; cheap to clone.
+/// The backups of one federation in the state folder of this site; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct LocalBackups(pub(crate) Arc<Inner>);
 
@@ -134,7 +134,7 @@ impl LocalBackups {
         result
     }
 
-    /// The same for what does not change the published summary.
+    /// Gives access to the state for work that does not change the published summary.
     pub(crate) fn read_state<T>(&self, read: impl FnOnce(&mut BackupState) -> T) -> T {
         read(&mut self.0.local.lock())
     }
@@ -144,7 +144,7 @@ impl LocalBackups {
         self.0.held.send_modify(|_| {});
     }
 
-    /// Replaces the duty.
+    /// Replaces the job.
     pub fn assign(&self, job: BackupJob) {
         if self.0.job.borrow().assignment != job.assignment {
             let (uid, survey) = (job.assignment.uid, job.assignment.survey);
@@ -243,7 +243,7 @@ impl LocalBackups {
         self.found(&repository, read)
     }
 
-    /// Those of these files that are missing or bad here. For a restore that is known once all files were read.
+    /// The offered files that are missing or bad here. For a restore that is known once all files were read.
     pub fn lacks(&self, offered: &[FileId], restore: Option<Epoch>) -> Result<Vec<FileId>, Fault> {
         if restore.is_some_and(|epoch| self.0.read_for.load(Ordering::Relaxed) < epoch.0) {
             return Err(Fault::new(STILL_READING));

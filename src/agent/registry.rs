@@ -30,7 +30,7 @@ struct Running {
     shutdown: Shutdown,
 }
 
-/// See the module.
+/// The running task and the declared spec of each federation at this site.
 pub struct Registry {
     this: Weak<Self>,
     site: Site,
@@ -38,7 +38,7 @@ pub struct Registry {
     /// The last lines of this agent's log.
     log: Recent,
     running: Mutex<BTreeMap<FederationKey, Running>>,
-    /// The spec of each federation, for its next task. Locked while a task is told of a change, or replaced.
+    /// The spec of each federation, for its next task. Locked while a task is notified of a change, or replaced.
     declared: tokio::sync::Mutex<BTreeMap<FederationKey, Declared>>,
     /// The parts of the start-up that are not complete.
     awaited: Mutex<Vec<String>>,
@@ -197,7 +197,7 @@ impl Registry {
         *self.problems.lock() = problems;
     }
 
-    /// See [`Registry::set_problems`].
+    /// The problems with manifests and certificates.
     pub fn problems(&self) -> Vec<String> {
         self.problems.lock().clone()
     }
@@ -212,12 +212,12 @@ impl Registry {
         self.files.lock().get(key).cloned()
     }
 
-    /// The last snapshot of a federation.
+    /// The state that a federation has published last.
     pub fn published(&self, key: &FederationKey) -> Option<Arc<Published>> {
         self.handle(key).map(|handle| handle.published())
     }
 
-    /// The last snapshots of all federations.
+    /// The states that all federations have published last.
     pub fn all_published(&self) -> Vec<Arc<Published>> {
         self.running.lock().values().map(|running| running.handle.published()).collect()
     }

@@ -25,7 +25,7 @@ use crate::ports::{RootStore, Runtime};
 
 /// Interval of the questions to all sites during a rotation.
 const ROTATING_INTERVAL: Duration = Duration::from_secs(2);
-/// The same otherwise: a site may have been introduced with earlier roots.
+/// Interval of announcements outside a rotation: a site may have been introduced with earlier roots.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_mins(1);
 /// Interval of renewals of the certificates for probes, which are valid for 90 days.
 const PROBE_RENEW_INTERVAL: Duration = Duration::from_hours(24);
@@ -50,7 +50,7 @@ pub trait Members: Send + Sync {
     fn survey<'a>(&'a self, from: &'a SiteName, demand: &'a Demand) -> BoxFuture<'a, Vec<Reason>>;
 }
 
-/// See [`Members`].
+/// The local members of one federation, reached through its runtime.
 pub(crate) struct Local<T> {
     pub(crate) site: SiteName,
     pub(crate) runtime: Arc<T>,
@@ -89,7 +89,7 @@ impl<T: Runtime> Members for Local<T> {
     }
 }
 
-/// See the module.
+/// Rotates the CA roots of this site, and trusts those that other sites announce.
 pub struct Rotator {
     pub(crate) site: SiteName,
     pub(crate) pki: SitePki,
@@ -136,7 +136,7 @@ impl Rotator {
         self.members.lock().insert(key.clone(), members);
     }
 
-    /// Removes them.
+    /// Removes the members of a federation.
     pub(crate) fn leave(&self, key: &FederationKey) {
         self.members.lock().remove(key);
     }

@@ -12,7 +12,7 @@ const BEGIN: usize = 512;
 /// Encoded data is sent from this size on: the default of tonic.
 const SEND: usize = 32 * 1024;
 
-/// See the module.
+/// A protobuf codec whose buffers start small.
 #[derive(Debug, Clone)]
 pub(crate) struct Small<T, U>(PhantomData<(T, U)>);
 

@@ -107,7 +107,7 @@ impl Leases {
         self.at(client, rev).await
     }
 
-    /// The same for a revision whose leases are known.
+    /// The sidecar for a revision whose leases are known.
     async fn at(&self, client: &EtcdClient, rev: u64) -> Result<Sidecar, Error> {
         let list = asked(client, client.member_list(false).await)?;
         let members = list.members.into_iter().map(|member| Member {
@@ -169,7 +169,7 @@ pub async fn since<W: Write + Send + 'static>(
     since_of(client, identity, after, (out, known), FEW as u64).await
 }
 
-/// The same, but reads more revisions than `few` from the database itself.
+/// Like [`since`], but reads more revisions than `few` from the database itself.
 pub async fn since_of<W: Write + Send + 'static>(
     client: &EtcdClient,
     identity: &Identity,

@@ -7,7 +7,7 @@ use crate::full::{FileInfo, found};
 use crate::journal::folder;
 use crate::store::{Store, Upload};
 
-/// See the module. The file becomes visible when it is finished; dropped before, it is aborted.
+/// A backup file that is being received. The file becomes visible when it is finished; dropped before, it is aborted.
 pub struct Incoming {
     store: Store,
     place: String,

@@ -44,7 +44,7 @@ impl Journal {
         Self::load(store, federation, true).await
     }
 
-    /// The same, but skips what is damaged. Then it [is damaged](Journal::is_damaged).
+    /// Reads the manifest, and skips damaged entries. Then it [is damaged](Journal::is_damaged).
     pub async fn salvage(store: &Store, federation: &str) -> Result<Self, Error> {
         Self::load(store, federation, false).await
     }

@@ -33,7 +33,7 @@ impl Location {
         Self::of(Store::open(url)?).await
     }
 
-    /// The same for a store that is open.
+    /// Finds the backups in a store that is open.
     pub async fn of(store: Store) -> Result<Self, Error> {
         let mut backups = BTreeMap::<_, Vec<_>>::new();
         let mut ours = Vec::new();

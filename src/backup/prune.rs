@@ -20,7 +20,7 @@ use crate::store::Store;
 
 /// The number of manifest entries between two checkpoints (docs/design/backup.md).
 const ENTRIES: u64 = 256;
-/// How often expired files are selected anew, because a backup was added to the manifest meanwhile.
+/// How often expired files are selected again, because a backup was added to the manifest meanwhile.
 const TRIES: u32 = 3;
 
 /// An expired backup file.

@@ -149,7 +149,7 @@ impl Store {
         Self::open_with(place, std::env::vars_os())
     }
 
-    /// The same with the credentials in these variables instead.
+    /// Opens a store with the credentials in these variables instead of those of the environment.
     pub fn open_with(
         place: &str,
         variables: impl IntoIterator<Item = (OsString, OsString)>,

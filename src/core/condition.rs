@@ -646,7 +646,7 @@ mod tests {
         assert_eq!(message, "NonTransitivePartition: site east reaches some sites but not others (not west)");
         // A miss or two are none.
         assert_eq!(reported(&view(&[("east", 2, 2)])).0, "AllHeard");
-        // Nobody reaches it: it is down, not cut off. The others notice a moment later.
+        // No agent reaches it: it is down, not cut off. The others notice a moment later.
         assert_eq!(reported(&view(&[("east", 2, 3), ("north", 2, 3)])).0, "AllHeard");
         assert_eq!(reported(&view(&[("east", 2, 3), ("north", 2, 1)])).0, "AllHeard");
         // A site that is silent says nothing of its links now.

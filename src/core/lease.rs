@@ -8,7 +8,7 @@
 /// A claim that was not renewed for so long may be taken: long enough for an API server to restart, short enough for
 /// the failure of a node. Kubernetes' own controllers use the same value.
 pub const LEASE_DURATION_MS: u64 = 15_000;
-/// Between two renewals.
+/// Time between two renewals.
 pub const RENEW_MS: u64 = 2_000;
 
 /// A claim as it was read.

@@ -1,11 +1,18 @@
 //! The decisions of quorate: pure, without IO, clock, randomness or async.
 //!
-//! [`controller`] is the state machine of an agent, and uses all the rest. [`federation`] holds specs and observations, [`membership`] decides which step is permitted next, [`ballot`],
-//! [`intent`] and [`executor`] implement the agreement between agents, [`recovery`] restores a lost etcd cluster,
-//! [`adopt`] adopts an external one, [`identity`] decides whether etcd may start on a data directory, [`joiner`]
-//! whether a new member is restarted once, [`node`] what a site does for its local members, [`backup`] when a backup is
-//! due, [`deletion`] when members are stopped, [`lease`] which replica of an agent is active, [`condition`] what the
-//! status reports.
+//! | module | decides |
+//! | --- | --- |
+//! | [`controller`] | what an agent does next; it is the state machine that uses all the rest |
+//! | [`federation`] | what specs ask for, and what the observations of all sites add up to |
+//! | [`membership`] | which membership change is permitted next |
+//! | [`restart`] | which voter is restarted next, and when: upgrades, defragmentation, evictions |
+//! | [`ballot`], [`intent`], [`executor`] | how agents agree on a bootstrap and on each change |
+//! | [`recovery`], [`adopt`] | how a lost etcd cluster is restored, and an external one adopted |
+//! | [`identity`], [`node`], [`joiner`] | whether etcd may start on a data directory, and what a site does for its members |
+//! | [`backup`] | when a backup is due, and what the existing ones prove |
+//! | [`rotation`], [`trust`], [`isolation`], [`users`] | which CA roots and users an etcd accepts |
+//! | [`deletion`], [`lease`] | when members are stopped, and which replica of an agent is active |
+//! | [`condition`], [`reason`], [`remedy`] | what the status reports |
 
 pub mod adopt;
 pub mod backup;

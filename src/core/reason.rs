@@ -705,7 +705,7 @@ impl Reason {
         self
     }
 
-    /// Names the place.
+    /// Adds a detail, such as the affected path or address.
     #[must_use]
     pub fn detail(mut self, detail: impl Into<SmolStr>) -> Self {
         self.detail = Some(detail.into());

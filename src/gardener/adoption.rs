@@ -43,7 +43,7 @@ pub(crate) enum Act {
     Leave,
 }
 
-/// See the module.
+/// The next step of an adoption from etcd-druid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Next {
     pub(crate) mode: AdoptMode,

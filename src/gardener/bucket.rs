@@ -26,7 +26,7 @@ const ABS: &[Key] = &[
 const UNSUPPORTED: [&str; 5] =
     ["sseCustomerKey", "trustedCaCert", "insecureSkipVerify", "domain", "storageAPIEndpoint"];
 
-/// See the module.
+/// The store that an `Etcd` names for its backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bucket {
     /// Where quorate writes: beside etcd-backup-restore, which would take other files below its prefix for its own.

@@ -16,7 +16,7 @@ const RESTORED: &str = "restored/";
 /// Bytes that are copied at once.
 const PART: u64 = 4 << 20;
 
-/// See the module.
+/// The folders of one `Etcd` in a bucket.
 pub(crate) struct Entry {
     of_druid: Store,
     own: Store,

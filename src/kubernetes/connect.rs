@@ -76,7 +76,7 @@ struct Cluster {
     roots: SiteRoots,
     /// The roots that it trusts, by site.
     given: BTreeMap<String, SiteRoots>,
-    /// The same with its earlier roots, if it has rotated them.
+    /// Its announcement with its earlier roots, if it has rotated them.
     announced: Option<quorate_link::pki::Announced>,
     /// Address of its load balancer.
     address: Option<Address>,

@@ -15,7 +15,7 @@ use crate::users::Users;
 use crate::watch::cache::ClusterCache;
 use crate::watch::record_watch::RecordWatch;
 
-/// See the module.
+/// Opens federations with a [`KubernetesRuntime`] and records in Secrets.
 pub(crate) struct KubernetesHost {
     pub(crate) site: Site,
     pub(crate) section: Arc<Kubernetes>,

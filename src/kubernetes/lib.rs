@@ -1,7 +1,15 @@
-//! The runtime `kubernetes`: members are pods in the Kubernetes cluster that the agent runs in.
+//! The agent in a Kubernetes cluster: members are pods, and records, grants and certificates are in Secrets.
 //!
-//! The rest of the agent works on records, grants and files, as with every runtime; here they are stored as Secrets,
-//! StatefulSets and Services. Pure functions in [`objects`] build what is applied.
+//! | module | subject |
+//! | --- | --- |
+//! | [`active`], `site` | the start: leader election, CA roots and standby replicas of the site |
+//! | `resources`, `users` | `FederatedEtcd`, `EtcdSnapshot` and `EtcdUser`: their specs and statuses |
+//! | `runtime`, `records` | the two traits of `quorate-agent`, for one federation |
+//! | `network` | routing between sites, and the fallback of clients |
+//! | [`members`] | the requests that apply and delete the objects of members |
+//! | [`watch`] | caches of pods, nodes and Services, and the repair of changed objects |
+//! | [`objects`] | pure functions that build what is applied |
+//! | [`connect`] | `quorate mesh connect` |
 
 pub mod active;
 pub mod client;

@@ -38,7 +38,7 @@ use crate::names;
 use crate::objects::{self, Owner};
 use crate::watch::healing::Healing;
 
-/// See the module; cheap to clone.
+/// The client for the StatefulSets, Services, Secrets and budgets of members; cheap to clone.
 #[derive(Clone)]
 pub struct MemberObjects {
     pub(crate) client: Client,

@@ -37,7 +37,8 @@ const READ_RETRY: Duration = Duration::from_secs(1);
 /// The error while the record is missing and nothing is written.
 const DELETED: &str = "the record was deleted; it is restored first";
 
-/// See the module. A write replaces only the version that was read, so that a write by another replica is detected and
+/// The Secrets with the record and the marks of one federation.
+/// A write replaces only the version that was read, so that a write by another replica is detected and
 /// never overwritten.
 pub(crate) struct SecretRecords {
     secrets: Api<Secret>,

@@ -73,7 +73,7 @@ pub(crate) struct RuntimeState {
     renewals: watch::Sender<u64>,
     /// The sites whose peer roots are in the Secrets, as last written.
     trusts: Mutex<Vec<SiteName>>,
-    /// See [`ClientAccess::written`].
+    /// The count of changes of roots with which the Secret of applications is up to date.
     written: watch::Sender<Option<u64>>,
     users: Mutex<users::Published>,
     external: ExternalPeers,
@@ -84,7 +84,7 @@ pub(crate) struct RuntimeState {
     restoring: Mutex<Option<restore::Restoring>>,
 }
 
-/// See the module.
+/// Runs the local members of one federation as pods.
 pub(crate) struct KubernetesRuntime {
     shared: Arc<RuntimeState>,
 }

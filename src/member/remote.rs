@@ -2,7 +2,7 @@
 //! application and etcd.
 //!
 //! An application keeps its connection to a remote member even when it has a local member again, and etcd cannot be
-//! told to close it. So these connections go through this proxy, which closes them at a moment without a pending
+//! asked to close it. So these connections go through this proxy, which closes them at a moment without a pending
 //! request: the application reconnects and finds the nearest member.
 
 use std::io;

@@ -90,7 +90,7 @@ pub(crate) async fn client(options: &Options) -> Option<EtcdClient> {
     client_at(options, options.address(options.ports.client)).await
 }
 
-/// The same for an etcd that listens on another address.
+/// A client for an etcd that listens on another address.
 pub(crate) async fn client_at(options: &Options, address: SocketAddr) -> Option<EtcdClient> {
     let (url, roots) = options.server()?;
     let address = address.to_string();

@@ -45,7 +45,7 @@ pub struct Agent {
     wakes_at: u64,
     /// The CR that it has read, and whether that was deleted.
     declared: (Option<Arc<Cr>>, bool),
-    /// The state of the supervisors that it has been told of.
+    /// The state of the supervisors that it has received.
     news: u64,
     /// The volumes whose supervisors it follows, as bits.
     pub(crate) follows: u32,
@@ -77,7 +77,7 @@ impl Agent {
 }
 
 impl World {
-    /// Runs something with one agent taken out of the world, and puts it back unless it has ended.
+    /// Runs something with one agent removed from the world, and puts it back unless it has ended.
     pub fn with_agent(&mut self, s: usize, boot: u32, act: impl FnOnce(&mut Self, &mut Agent)) {
         let Some(at) = self.sites[s].agents.iter().position(|agent| agent.boot == boot) else { return };
         let mut agent = self.sites[s].agents.remove(at);
@@ -257,7 +257,7 @@ impl World {
             agent.dies = true;
             return Written::NoRecord(failure());
         }
-        // What the agent has not learned to be durable, it has not told anybody.
+        // What the agent has not learned to be durable, it has not published.
         self.truth.note_persist(s, Some(agent.controller.record()), &next);
         let store = &mut self.sites[s].store;
         store.version += 1;

@@ -112,7 +112,7 @@ impl Folder {
             }
             state
         };
-        // In the model a restored etcd counts its revisions anew.
+        // In the model a restored etcd counts its revisions from the start.
         let fulls = self.files.iter().filter(|stored| stored.from.is_none() && counts(stored));
         let epoch = fulls.clone().map(|stored| stored.listed.epoch).max();
         let fulls = fulls.filter(|stored| Some(stored.listed.epoch) == epoch);

@@ -14,7 +14,7 @@ const BAD_FLAG: (&str, &str) = ("auth-token", "jwt,priv-key=/missing");
 const SMALL_QUOTA: u64 = 16 << 20;
 const LARGE: u64 = 40 << 20;
 
-/// See the module.
+/// A fault that lasts until the operator ends it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lasting {
     /// The site is destroyed, and installed again under its name.

@@ -29,7 +29,7 @@ impl World {
         }
     }
 
-    /// Whether a site has a quorum of voters alone: then nobody else can tell whether it lies.
+    /// Whether a site has a quorum of voters alone: then no other site can detect whether it lies.
     fn rules_alone(&self, s: usize) -> bool {
         let (Some(conf), Some(cluster)) = (&self.truth.conf, self.clusters.last()) else { return true };
         let here = conf.voters().filter(|at| cluster.nodes[*at].site == s).count();

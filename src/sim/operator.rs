@@ -14,7 +14,7 @@ use crate::faults;
 use crate::site::Cr;
 use crate::world::{Event, World};
 
-/// Between two readings of the statuses.
+/// Time between two readings of the statuses.
 pub(crate) const POLL_INTERVAL_MS: u64 = 15_000;
 
 /// An override is the last resort: the operator takes it after the same reason has lasted so long.

@@ -9,7 +9,7 @@ use crate::bolt::{Db, Source};
 use crate::mvcc::newest::Superseded;
 use crate::mvcc::{self, name};
 
-/// Prefixes that are told apart; the keys of all further ones count as [`OTHERS`].
+/// Prefixes that are counted separately; the keys of all further ones count as [`OTHERS`].
 const PREFIXES: usize = 100_000;
 const OTHERS: &[u8] = b"(others)";
 /// Bytes of a prefix.

@@ -1,4 +1,4 @@
-//! Rule I20: absence proves nothing. Disks are mounted late, or machines are installed anew.
+//! Rule I20: absence proves nothing. Disks are mounted late, or machines are installed again.
 
 use std::fs::{create_dir, remove_dir_all, rename};
 

@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 const SITES: [&str; 5] = ["east", "west", "north", "south", "center"];
-/// Waits for restarted agents, which answer before they have heard of all members.
+/// Waits for restarted agents, which answer before they know all members.
 const ALL_REACHABLE: &str =
     r#"until quorate status etcd/main -o json | grep -q '"decision": "Done"'; do sleep 0.2; done"#;
 /// How long a command may take; `apply` waits for whole moves.

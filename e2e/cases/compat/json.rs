@@ -74,7 +74,7 @@ fn check(name: &str, output: &std::process::Output) -> Result<()> {
         .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Waits until the other sites have told this one their round-trip times, which they measure for some seconds first.
+/// Waits until the other sites have sent this one their round-trip times, which they measure for some seconds first.
 async fn measured(sites: &Sites, site: &Site) -> Result<()> {
     eventually(async || {
         let report: Value = serde_json::from_slice(&quorate(sites, site, "doctor").output().await?.stdout)?;

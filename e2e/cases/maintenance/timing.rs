@@ -126,7 +126,7 @@ fn measured(minor: Minor) -> Result<Outcome> {
 
 /// Waits until all etcds run with the timers of the effective generation, for at least this round-trip time.
 async fn as_reported(federation: &TestFederation, rtt_ms: u32) -> Result<Timers> {
-    // The agents believe in a longer distance only when the last short sample is gone, which takes two minutes. The
+    // The agents accept a longer distance only when the last short sample is gone, which takes two minutes. The
     // restarts begin after that, and have a deadline of their own.
     let activated = || {
         let far = |status: &Status| status.timing.as_ref().is_some_and(|t| t.rtt_ms.unwrap_or(0) >= rtt_ms);

@@ -112,7 +112,7 @@ async fn dies_at(federation: &TestFederation, moments: &[String], spec: &str, sl
 /// The first agent that reaches this moment dies there. Its successor resolves a pending intent by the same step or
 /// by a Void, depending on the state of the other sites, so the moments of those count as well.
 ///
-/// A run that began for something else, such as a pending intent, learns its step only when it looks. Its reads then
+/// A run that began for something else, such as a pending intent, learns its step only when it observes. Its reads then
 /// had another name, and it dies before its first write instead, which leaves the same durable state.
 fn arm(federation: &TestFederation, moment: &str) -> Result<()> {
     let also = match moment.split_once(' ') {

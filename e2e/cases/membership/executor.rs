@@ -28,7 +28,7 @@ fn record(federation: &TestFederation, site: &str) -> Result<Option<Record>> {
     Ok(durable::read(&record_file(federation.site(site)?, FEDERATION), format::RECORD)?)
 }
 
-/// Applies `wished` and stops (SIGSTOP) the executor's agent between its proposal to add a learner and the mark that
+/// Applies `desired` and stops (SIGSTOP) the executor's agent between its proposal to add a learner and the mark that
 /// the call is sent; it continues later. Returns its site, or `None` if the change was finished before.
 async fn stop_in_add(federation: &TestFederation, desired: &[&str]) -> Result<Option<String>> {
     let highest =

@@ -1,4 +1,4 @@
-//! `EtcdUser`: its life, bad objects, and the layouts of its Secret.
+//! `EtcdUser`: its life cycle, bad objects, and the layouts of its Secret.
 
 use std::fs;
 use std::slice;

@@ -15,11 +15,11 @@ use crate::local_backups::STILL_READING;
 use crate::local_backups::repository::Repository;
 use crate::ports::Runtime;
 
-/// Between two attempts.
+/// Delay between two attempts to gather the backups.
 const GATHER_RETRY: Duration = Duration::from_secs(1);
 /// A site that fails for so long is left out: it may be a lost one.
 const SITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a store that is not even listed.
+/// A store that cannot even be listed for so long is left out too.
 const STORE_TIMEOUT: Duration = Duration::from_secs(45);
 
 impl<R: Runtime> Backups<R> {

@@ -41,7 +41,7 @@ pub struct Backups<R> {
     pub etcd: Arc<EtcdPorts>,
     /// Receive copies.
     pub peers: FederationPeers,
-    /// The local backup store, with the duty that the controller has assigned.
+    /// The local backup store, with the job that the controller has assigned.
     pub local_backups: LocalBackups,
 }
 

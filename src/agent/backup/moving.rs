@@ -22,7 +22,7 @@ use crate::local_backups::fault;
 use crate::local_backups::repository::{Repository, copy};
 use crate::ports::Runtime;
 
-/// Between two attempts; doubled each time.
+/// Delay between two attempts to copy the previous store; doubled each time.
 const MOVE_RETRY: Duration = Duration::from_secs(1);
 const MOVE_RETRY_MAX: Duration = Duration::from_mins(1);
 

@@ -23,7 +23,7 @@ pub(super) enum Owner {
     This,
     /// Its own, from an older agent that wrote no label.
     Unlabelled,
-    /// Those of another federation, or of an unknown one.
+    /// The backups belong to another federation, or to an unknown one.
     Other(Fault),
 }
 

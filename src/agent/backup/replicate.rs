@@ -17,7 +17,7 @@ use crate::ports::Runtime;
 
 /// All files are offered again at this interval: an older agent does not report that it has lost some.
 const OFFER_INTERVAL: Duration = Duration::from_mins(5);
-/// After an error, and while a site lacks something; doubled each time.
+/// Delay before the next copy after an error, and while a site lacks something; doubled each time.
 const COPY_RETRY: Duration = Duration::from_secs(2);
 const COPY_RETRY_MAX: Duration = Duration::from_mins(1);
 /// A place that accepts nothing for so long is reported: an agent that is being updated is back by then.

@@ -16,7 +16,7 @@ use crate::ports::Runtime;
 
 /// How often it is checked whether a backup is due.
 const DUE_INTERVAL: Duration = Duration::from_secs(1);
-/// Before the second try to bring a full snapshot up to date.
+/// Delay before the second try to bring a full snapshot up to date.
 const CATCH_UP_RETRY: Duration = Duration::from_secs(5);
 /// `ENOSPC`, which the library of the stores passes on as text.
 const NO_SPACE: &str = "(os error 28)";

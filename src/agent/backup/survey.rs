@@ -17,7 +17,7 @@ use crate::local_backups::repository::earlier;
 use crate::local_backups::{self, Offer, leftovers};
 use crate::ports::Runtime;
 
-/// Between two surveys: at first, and at most. Backups may be removed or mounted meanwhile.
+/// Time between two surveys: at first, and at most. Backups may be removed or mounted meanwhile.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
 const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// After this time a store is named as one that does not answer, while it is still waited for.

@@ -1,4 +1,4 @@
-//! The JSON API: status, plan and events of each federation. The only actions are a backup, a check, reclaiming space,
+//! The JSON API: status, plan and events of each federation. Its actions are a backup, a check, reclaiming space,
 //! a rotation of the CA roots, and the removal of unused backups.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::leftovers;
 use crate::registry::Registry;
 
-/// See the module.
+/// The routes of the JSON API.
 pub fn router(registry: Arc<Registry>) -> Router {
     Router::new()
         .route("/v1/site", get(site))

@@ -30,7 +30,7 @@ pub(super) async fn run(command: &mut Command) -> Result<(), Fault> {
     output(command).await.map(drop)
 }
 
-/// The same, with what it has printed.
+/// Runs the subprocess, and returns what it has printed.
 pub(super) async fn output(command: &mut Command) -> Result<String, Fault> {
     let output = command.output().await.map_err(|error| Fault::from_error(&error))?;
     if output.status.success() {

@@ -16,7 +16,7 @@ use super::repository::earlier;
 use crate::fault::Fault;
 use crate::local_backups;
 
-/// The longest time between two looks for expired backups.
+/// The longest time between two checks for expired backups.
 const POLL_INTERVAL: Duration = Duration::from_mins(10);
 /// Federations that lack room at the same time must not each remove the oldest ones that are left.
 static EVICTING: Mutex<()> = Mutex::const_new(());

@@ -29,7 +29,7 @@ fn maintained(assignment: &Assignment) -> Option<(Uid, bool)> {
 }
 
 impl LocalBackups {
-    /// Never returns.
+    /// Lists, reads, verifies and prunes the files whenever that is due. Never returns.
     pub(crate) async fn maintain(&self) {
         let mut job = self.0.job.subscribe();
         loop {

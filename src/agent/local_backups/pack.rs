@@ -35,7 +35,7 @@ pub async fn packed(program: &Path, place: &Path, uid: Uid) -> Result<File, Faul
     Ok(run(compact.args(["compact", "--of", &uid.to_string()]).arg(place), place).await?.0)
 }
 
-/// The same for a backup in a store.
+/// Packs the newest backup of a store into one file.
 pub async fn fetched(
     program: &Path,
     place: &Path,

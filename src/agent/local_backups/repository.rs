@@ -33,7 +33,7 @@ const PART: u64 = 1 << 20;
 static LISTINGS: Semaphore = Semaphore::const_new(2);
 static READS: [Semaphore; 2] = [Semaphore::const_new(2), Semaphore::const_new(2)];
 
-/// See the module.
+/// The manifest and the files of one uid in a folder or a bucket.
 #[derive(Debug)]
 pub(crate) struct Repository {
     pub(crate) store: Store,
@@ -108,7 +108,7 @@ pub(crate) fn listed(entry: &Entry, state: FileState) -> Option<Listed> {
     })
 }
 
-/// What entries list, before any look at the files.
+/// What entries list, before any audit of the files.
 fn sets(entries: &[Entry]) -> Sets {
     let mut sets = Sets::default();
     let mut all: Vec<Listed> =

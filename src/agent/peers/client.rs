@@ -21,7 +21,7 @@ use super::{Mesh, removal_notices};
 
 /// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
 const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// The same until the distance is settled, because the timers of a bootstrap and of a new spec depend on it.
+/// Interval of pings until the distance is settled, because the timers of a bootstrap and of a new spec depend on it.
 const FIRST_PINGS_INTERVAL: Duration = Duration::from_millis(200);
 /// A ping that is not answered by then does not count for the distance.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);

@@ -28,7 +28,7 @@ struct PeerState {
     inbound: Vec<InboundLink>,
 }
 
-/// See the module.
+/// What `quorate doctor` shows of each other agent.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     peers: Mutex<BTreeMap<SiteName, PeerState>>,

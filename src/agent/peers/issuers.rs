@@ -27,7 +27,7 @@ impl Mesh {
         own
     }
 
-    /// The same, for a ping.
+    /// The certificates without a scope that this site has issued, as a ping carries them.
     pub(super) fn own_unscoped(&self) -> Option<peer::Unscoped> {
         let issuers = self.issuers.lock();
         let Unscoped { roots, until_s, until: _ } = issuers.get(&self.site)?.as_ref()?;

@@ -79,7 +79,7 @@ pub struct Setup {
     pub clock: Clock,
 }
 
-/// See the module.
+/// The connections of this agent to all others, and the observations that they have exchanged.
 pub struct Mesh {
     site: SiteName,
     id: String,

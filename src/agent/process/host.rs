@@ -12,7 +12,7 @@ use crate::etcd::Listen;
 use crate::host::{Host, Opened, Site};
 use crate::store::{self, FileRecords};
 
-/// See the module.
+/// Opens federations with a [`ProcessRuntime`] and records in files.
 pub struct ProcessHost {
     /// What all federations share.
     pub site: Site,

@@ -64,7 +64,7 @@ struct RuntimeState {
     clock: Clock,
 }
 
-/// See the module.
+/// Runs the local members of one federation as processes.
 pub struct ProcessRuntime {
     shared: Arc<RuntimeState>,
     shutdown: Shutdown,

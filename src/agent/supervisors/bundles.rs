@@ -21,7 +21,7 @@ pub(crate) fn index_path(files: &Certificates) -> PathBuf {
     files.client_roots.with_file_name(INDEX)
 }
 
-/// Its content; empty for the bundles of an older agent.
+/// Reads the index of a member's bundles; empty for bundles of an agent before 0.3.
 pub(super) fn index(path: &Path) -> BundleIndex {
     durable::read(path, FORMAT).ok().flatten().unwrap_or_default()
 }

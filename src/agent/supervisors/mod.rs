@@ -71,7 +71,7 @@ struct State {
     shutdown: Shutdown,
 }
 
-/// See the module.
+/// The connections to the supervisors of one federation's local members, and their last reports.
 pub struct Supervisors {
     federation: FederationKey,
     tls: TlsStore,

@@ -23,7 +23,8 @@ impl Supervisors {
             .await
     }
 
-    /// The same for provided roots. Their restarts wait for no window: the clients may have new certificates already.
+    /// Why members have not read the provided roots. Their restarts wait for no window:
+    /// the clients may have new certificates already.
     pub async fn survey_provided(
         &self,
         judge: impl Fn(&Slot, &MemberRoots) -> Result<(), Code>,

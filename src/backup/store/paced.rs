@@ -13,7 +13,7 @@ const AT_ONCE: usize = 4 << 20;
 /// After each part the writer pauses for as long as the part took, but not longer than this.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module. The file gets its name when it is finished; dropped before, it is deleted.
+/// Writes a file in parts, with a flush and a pause after each. The file gets its name when it is finished; dropped before, it is deleted.
 pub(super) struct PacedWriter {
     staged: Staged,
     buffer: Vec<u8>,

@@ -24,7 +24,7 @@ fn found(s: Situation<'_>) -> impl Iterator<Item = (&SiteName, &Earlier)> {
     surveys(s).flat_map(|(site, survey)| survey.found.iter().map(move |earlier| (site, earlier)))
 }
 
-/// Waits until these sites have looked. One that keeps no backups, or has an older agent, does not look.
+/// Waits until these sites have searched for backups. One that keeps none, or has an older agent, does not search.
 pub(crate) fn surveyed(s: Situation<'_>, sites: &[SiteName]) -> Result<(), Reason> {
     let surveying = |site: &&SiteName| {
         s.observation(site).and_then(|o| o.backup.as_ref()).is_some_and(|c| c.audited.is_some())

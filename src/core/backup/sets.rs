@@ -318,7 +318,7 @@ impl Sets {
         self.sets.iter().rev().flat_map(|set| set.files.iter().rev()).find(|file| file.id == id)
     }
 
-    /// Those of these files that have to be copied here.
+    /// The offered files that have to be copied here.
     pub fn lacks(&self, offered: &[FileId]) -> Vec<FileId> {
         let mut good: Vec<FileId> = self.files().filter(|file| file.is_good()).map(|file| file.id).collect();
         good.sort_unstable();

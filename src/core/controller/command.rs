@@ -50,14 +50,14 @@ pub enum Write {
     },
 }
 
-/// See the module.
+/// Work that the driver performs for the controller.
 #[derive(Debug)]
 pub enum Command {
     /// Polls these local members, and the external ones that this site declares: `Sampled`.
     Sample(Vec<Slot>, Option<Box<AdoptSpec>>),
     /// Probes the peer port of a member, for at most so many ms: `Probed`.
     Probe(Box<Target>, u64),
-    /// The same at the URL to which the member moves: `Reached`.
+    /// Probes the peer port at the URL to which the member moves: `Reached`.
     Reach(Box<Target>, u64),
     /// Gets the hashes of two members' data: `Compared`.
     Compare(Box<Comparison>),
@@ -127,7 +127,7 @@ pub enum Command {
     RequestBackup(Revision),
     /// Requests a backup from whichever site makes them.
     Want(Wanted),
-    /// Replaces the duty of the local backups.
+    /// Replaces the job of the local backups.
     Backups(Box<BackupJob>),
     /// Lists the local backup files now.
     AuditBackups,
@@ -292,7 +292,7 @@ pub enum Moment {
     Before(Box<Effect>),
     /// The intent is in the local record, and no other agent knows.
     ProposeLocal,
-    /// The same for its result.
+    /// The result of an intent is in the local record, and not yet sent to other sites.
     ResolveLocal,
 }
 

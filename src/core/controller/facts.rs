@@ -30,7 +30,7 @@ pub trait Env {
 /// The local slots whose addresses the controller needs, each with the URL that its voter is listed with.
 pub type Needs = [(Slot, Option<PeerUrl>)];
 
-/// See the module.
+/// The state of the host, the supervisors and the mesh at one moment.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "facts about the host, independent of each other")]
 pub struct Facts {

@@ -64,7 +64,7 @@ pub enum Input {
     Check(SmolStr),
     /// An operator asks for a compaction, a defragmentation of all voters, and the end of a NOSPACE alarm.
     Reclaim,
-    /// The facts about the local backups have changed.
+    /// Facts have changed that say nothing about the local etcds: backups, addresses, CA roots or users.
     Facts,
     /// The reports of the supervisors have changed.
     Reported,

@@ -5,6 +5,8 @@
 //! 2. [`Controller::turn`] runs [`STEPS`] until one needs a durable write, and returns what is to be done.
 //! 3. The driver makes that write, reports it with [`Controller::written`], and only then performs the commands.
 //!
+//! The steps are in five groups: [`observe`], [`agree`], [`members`], [`maintenance`] and [`publish`].
+//!
 //! A promise enters the record in memory only after its write, so that it cannot be published too early.
 
 pub mod agree;
@@ -37,9 +39,9 @@ pub use publish::observation::Published;
 pub use publish::routes::RemoteMembers;
 pub use question::{Question, Reply, RequestId, RoundId, Sender};
 
-/// Between two reconciles while a change is desired or something is wrong.
+/// Time between two reconciles while a change is desired or something is wrong.
 const ACTIVE_MS: u64 = 250;
-/// The same while the federation is idle; inputs are handled immediately anyway.
+/// Time between two reconciles while the federation is idle; inputs are handled immediately anyway.
 const IDLE_MS: u64 = 2_000;
 /// An idle federation without news is fully reconciled only this often: nothing but the age of its data changes.
 const RESYNC_MS: u64 = 30_000;
@@ -49,38 +51,46 @@ const RESTARTS: u8 = 16;
 /// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
 /// write it continues.
 const STEPS: [Step; 34] = [
+    // Take the results of what was started earlier.
     Step::Always(Controller::begin),
     Step::Always(Controller::end_task),
     Step::Always(Controller::end_rounds),
     Step::Always(Controller::write_high_water_marks),
     Step::Always(Controller::finish_local_action),
     Step::Always(Controller::drive_executor),
+    // Prepare what the local members need, and restore what was deleted.
     Step::Always(Controller::update_participants),
     Step::Always(Controller::allocate_addresses),
     Step::Always(Controller::change_peer_urls),
     Step::Always(Controller::vouch_for_directories),
     Step::Always(Controller::restore_deleted_record),
     Step::Always(Controller::restore_deleted_marks),
+    // Observe the members.
     Step::Always(Controller::count_starts),
     Step::Always(Controller::read_roots),
     Step::Always(Controller::observe),
     Step::Always(Controller::update_local_observation),
+    // Agree with the other sites whether this etcd exists, and who belongs to it.
     Step::Always(Controller::rebuild_record),
     Step::Recorded(Controller::prepare_adoption),
     Step::Recorded(Controller::bootstrap),
     Step::Recorded(Controller::catch_up_with_peers),
     Step::Recorded(Controller::record_participation),
     Step::Recorded(Controller::handle_deletion),
+    // Start and stop the local members.
     Step::Recorded(Controller::renew_lost_marks),
     Step::Recorded(Controller::hibernate),
     Step::Recorded(Controller::reconcile_local_members),
+    // Plan the next membership change, and the queue of restarts with its upgrades and defragmentations.
     Step::Always(Controller::fetch_specs),
     Step::Always(Controller::plan_next_change),
+    // Maintain the running etcd.
     Step::Recorded(Controller::store_served_options),
     Step::Recorded(Controller::follow_sponsor),
     Step::Recorded(Controller::set_authentication),
     Step::Always(Controller::assign_backups),
     Step::Always(Controller::restart_or_evict),
+    // Answer and publish.
     Step::Always(Controller::answer_peers),
     Step::Always(Controller::publish_and_route),
 ];
@@ -133,7 +143,7 @@ pub struct Settings {
 /// The source of fresh uids, incarnation ids and operation ids.
 pub type Ids = Box<dyn FnMut() -> u128 + Send + Sync>;
 
-/// See the module.
+/// The state of one agent for one federation.
 pub struct Controller {
     names: Names,
     settings: Settings,

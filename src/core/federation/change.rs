@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{IncarnationId, MemberId, PeerUrl, Slot};
 
-/// See the module.
+/// One call that changes etcd's member list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a learner for a slot. Members are never added as voters.

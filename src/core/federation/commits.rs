@@ -7,7 +7,7 @@ use crate::federation::observed::{LeaderClaim, MemberList};
 use crate::federation::view::REACHABLE_MS;
 use crate::id::{Index, MemberId, Term};
 
-/// See the module. Times are milliseconds of the local clock.
+/// The recent commit indexes of the leader, each with the time at which it was read. Times are milliseconds of the local clock.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     leader: Option<(MemberId, Term)>,

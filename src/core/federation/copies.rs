@@ -147,7 +147,7 @@ pub struct Wanted {
     pub any: Revision,
     /// In one full snapshot.
     pub full: Revision,
-    /// A number that rises with each request for the present state of etcd and for a look at the files. A revision
+    /// A number that rises with each request for the present state of etcd and for an audit of the files. A revision
     /// cannot express that: users and roles change without one.
     #[serde(default)]
     pub request: u64,

@@ -575,7 +575,7 @@ pub struct Blocker {
     pub reason: Reason,
 }
 
-/// A hindrance as it is sent. An agent that does not know the code of a reason cannot read the observation at all, so the
+/// A blocker as it is sent. An agent that does not know the code of a reason cannot read the observation at all, so the
 /// newer codes travel beside one that every agent knows.
 #[derive(Serialize, Deserialize)]
 struct PortableBlocker {

@@ -45,7 +45,7 @@ impl Handovers {
         if let Some((handover, _)) = self.begun.take_if(|(handover, _)| !token_out && handover.led_to(view)) {
             self.completed = Some(handover);
         }
-        // A recovered etcd has other members, and counts its terms anew.
+        // A recovered etcd has other members, and counts its terms from the start.
         self.completed = self.completed.filter(|handover| view.member(handover.to).is_some());
         self.followed.retain(|(member, ..)| view.member(*member).is_some());
         for status in

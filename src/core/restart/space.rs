@@ -10,10 +10,10 @@ use crate::restart;
 
 /// A smaller database is not worth a restart while the quota is far.
 const WORTH: u64 = 100_000_000;
-/// Between two defragmentations of a member: a database that is compacted every few minutes has many free pages
+/// Time between two defragmentations of a member: a database that is compacted every few minutes has many free pages
 /// each time, and would be restarted as often. A failed one is not repeated earlier either.
 const REST_S: u64 = 86_400;
-/// The same near the quota.
+/// Time between two defragmentations of a member whose database is near the quota.
 const FULL_REST_S: u64 = 3_600;
 /// Free space beside the copy, for two files of the log: 128 MiB.
 const LOG: u64 = 134_217_728;

@@ -366,7 +366,7 @@ pub fn next_options<'a>(
     }
 }
 
-/// The same for a voter of a view, which keeps its quota while the effective one does not fit.
+/// The next options of a voter, which keeps its quota while the effective one does not fit.
 pub fn options_for(view: &View, member: MemberId, own: &EtcdOptions, effective: &EtcdOptions) -> EtcdOptions {
     let others = view.voters().filter(|m| m.id != member).map(|m| m.options.as_ref());
     let next = next_options(own, effective, others);

@@ -21,7 +21,7 @@ const FIRST_SOURCE_3_7: Version = Version { major: 3, minor: 7, patch: 2 };
 pub enum Move {
     /// This voter is restarted with the version of the spec.
     Restart(MemberId),
-    /// etcd is told to lower its data to the minor of the spec.
+    /// etcd is asked to convert its data to the older minor of the spec.
     EnableDowngrade,
     /// That is taken back.
     CancelDowngrade,

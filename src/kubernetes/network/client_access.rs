@@ -33,7 +33,8 @@ const RECONCILE_RETRY: Duration = Duration::from_secs(5);
 const RECONCILE_RETRY_MAX: Duration = Duration::from_mins(5);
 /// Timeout for a request to a remote member.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Delay between the return of a remote member and that of its site's clients: the proxies there know it by then.
+/// When a remote member serves again, the fallback connections from its site are closed after this delay: kube-proxy
+/// there has to know the member first.
 const FAILBACK_DELAY: Duration = Duration::from_secs(5);
 
 /// Keeps one federation available to the applications here.

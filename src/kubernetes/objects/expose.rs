@@ -49,7 +49,7 @@ impl Port {
     }
 
     /// Its number in the Service that exposes the member. Behind a shared address each member has its own port, which a
-    /// slot keeps permanently: two members at one address and port could not be told apart.
+    /// slot keeps permanently: two members at one address and port could not be distinguished.
     pub(crate) fn exposed(self, exposure: &Exposure, slot: &Slot) -> u16 {
         let shared = matches!(exposure.mode, ExposureMode::SharedLoadBalancer | ExposureMode::External);
         let ordinal = if shared { u16::try_from(slot.ordinal).unwrap_or(u16::MAX) } else { 0 };

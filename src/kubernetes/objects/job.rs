@@ -18,7 +18,7 @@ use crate::names;
 const CHECK_SECONDS: i64 = 600;
 /// Far more than a restore of etcd's largest database takes; it only ends a Job that hangs.
 const RESTORE_SECONDS: i64 = 7_200;
-/// How long its result stays: the agent looks every five seconds.
+/// How long its result stays: the agent polls every five seconds.
 const KEPT_SECONDS: i32 = 30;
 
 pub(crate) fn check(owner: &Owner<'_>, section: &Kubernetes, version: &str, image: &str) -> Job {

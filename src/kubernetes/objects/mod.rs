@@ -59,7 +59,7 @@ pub mod port {
     pub const REMOTE: u16 = 2382;
     /// The port for backup requests of clients, if the site offers it.
     pub const BACKUPS: u16 = 8445;
-    /// The same in the client Service: the port of etcd-backup-restore.
+    /// The port for backup requests in the client Service: that of etcd-backup-restore.
     pub const SNAPSHOTS: u16 = 8080;
 }
 

@@ -31,7 +31,7 @@ impl SecretRecords {
             || state.at.as_ref().is_some_and(|at| self.record_watch.is_deleted(namespace, &name, &at.uid))
     }
 
-    /// Writes the record again if it is proven to be the latest (see the module); otherwise it counts as missing.
+    /// Writes the record again if it is proven by the record watch to be the latest; otherwise it counts as missing.
     pub(super) async fn write_again(&self, record: &Record, forgets: bool) -> Result<Loaded, Fault> {
         let mut state = self.state.lock().await;
         if forgets && self.absent().await.map_err(|error| refusal(&error))? == Loaded::Fresh {

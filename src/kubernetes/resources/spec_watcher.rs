@@ -33,7 +33,7 @@ use crate::watch::{Namespaces, events_of};
 const TRIES: usize = 5;
 const RECONCILE_RETRY: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Passes the spec of each `FederatedEtcd` to the registry, and starts the task that writes its status.
 pub(crate) struct SpecWatcher {
     pub(crate) client: Client,
     member_objects: MemberObjects,
@@ -62,7 +62,7 @@ struct Watched {
 #[derive(Default)]
 struct Listed {
     there: BTreeMap<FederationKey, bool>,
-    /// Those that the new list has not contained yet.
+    /// The objects that the new list has not contained yet.
     pub(crate) before: BTreeMap<FederationKey, bool>,
 }
 
@@ -240,7 +240,7 @@ impl SpecWatcher {
         }
     }
 
-    /// An invalid object changes nothing; the last valid state stays in force.
+    /// An invalid object changes nothing; the last valid state stays effective.
     async fn reject(&self, key: &FederationKey, problem: String) {
         let mut known = self.known.lock().await;
         if known.problems.get(key) != Some(&problem) {

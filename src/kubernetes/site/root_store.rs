@@ -19,7 +19,7 @@ use crate::site;
 /// The key with the roots of another site is this and its name.
 const ANNOUNCED: &str = "announced.";
 
-/// See the module.
+/// The Secret with the CA roots of this site.
 pub(crate) struct SiteSecret {
     secrets: Api<Secret>,
     name: String,

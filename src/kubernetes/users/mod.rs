@@ -60,7 +60,7 @@ fn insert(objects: &mut Objects, mut object: EtcdUser) {
 }
 
 impl Users {
-    /// Those of a federation. None before the first complete list, since a missing object deletes its user.
+    /// The users of a federation. None before the first complete list, since a missing object deletes its user.
     pub(crate) fn of(&self, federation: &FederationKey) -> Option<Vec<Arc<EtcdUser>>> {
         let (cache, namespace) = (self.cache.lock(), federation.namespace.to_string());
         let listed = cache.listed.contains(&namespace);

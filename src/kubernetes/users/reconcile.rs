@@ -26,9 +26,9 @@ use crate::members::MemberObjects;
 use crate::names;
 use crate::objects::port;
 
-/// Between two checks of a user. The shortest certificate is due for renewal 40 minutes before it expires.
+/// Time between two checks of a user. The shortest certificate is due for renewal 40 minutes before it expires.
 const RECHECK_MS: u64 = 10 * 60_000;
-/// After a failure; doubled each time, up to 64 s.
+/// Delay after a failure; doubled each time, up to 64 s.
 const RETRY_MS: u64 = 1_000;
 /// Users in one pass: a new or deleted one does not wait for the checks of hundreds.
 const BATCH: usize = 8;

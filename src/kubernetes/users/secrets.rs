@@ -32,7 +32,7 @@ pub(super) struct Secrets<'a> {
     member_objects: &'a MemberObjects,
     federation: &'a FederationKey,
     object: &'a EtcdUser,
-    /// Those that were written for it; the ones of its present spec are first.
+    /// The Secrets that were written for the user; the ones of its present spec are first.
     own: Vec<Secret>,
     /// A name that it asks for and cannot have.
     pub(super) taken: Option<String>,

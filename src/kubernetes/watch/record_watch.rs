@@ -39,7 +39,7 @@ struct Entry {
     listed: bool,
 }
 
-/// See the module; cheap to clone.
+/// The latest content of each Secret with a record, also after its deletion; cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct RecordWatch {
     entries: Arc<Mutex<BTreeMap<ObjectKey, Entry>>>,

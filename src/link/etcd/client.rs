@@ -143,7 +143,7 @@ impl EtcdClient {
         Self::connect_at(endpoint, None, tls).await
     }
 
-    /// The same, but dials `address` (host:port) instead of what the host resolves to. The certificate still has to be
+    /// Creates a client that dials `address` (host:port) instead of what the host resolves to. The certificate still has to be
     /// that of the host.
     pub async fn connect_at(endpoint: &str, address: Option<&str>, tls: &EtcdTls) -> Result<Self, Error> {
         let bad = || Error::Endpoint { endpoint: endpoint.to_owned() };
@@ -400,7 +400,7 @@ impl EtcdClient {
         self.call(self.services.kv.clone().compact(revision, None)).await.map(drop)
     }
 
-    /// The same, but returns only when this member has deleted the rows.
+    /// Compacts, and returns only when this member has deleted the rows.
     pub async fn compact_fully(&self, revision: i64) -> Result<(), Error> {
         let physical = etcd_client::CompactionOptions::new().with_physical();
         self.call(self.services.kv.clone().compact(revision, Some(physical))).await.map(drop)

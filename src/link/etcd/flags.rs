@@ -109,7 +109,7 @@ pub enum Start {
 /// How old revisions are compacted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Those older than this.
+    /// Compacts the revisions that are older than this.
     Periodic(Duration),
     /// All but this many.
     Revisions(u64),

@@ -10,7 +10,7 @@ use super::error::{Error, from_client};
 /// The largest message of a watch: etcd accepts requests of 1.5 MiB by default, but an answer contains many of them.
 const MESSAGE_MAX: usize = 256 << 20;
 
-/// The same without fragments. Small events take several times as much once they are decoded.
+/// The largest message of a watch without fragments. Small events take several times as much once they are decoded.
 const WHOLE_MAX: usize = 32 << 20;
 
 /// Leases that are requested at the same time: a follower forwards each request to its leader.

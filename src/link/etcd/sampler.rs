@@ -27,7 +27,7 @@ struct LastPoll {
     age: Clock,
 }
 
-/// See the module.
+/// Polls one member, and remembers the last answer to save requests.
 pub struct Sampler {
     client: EtcdClient,
     health: SocketAddr,

@@ -64,7 +64,7 @@ impl Ring {
         Ok(())
     }
 
-    /// Whether a third of the life of the roots that were made in advance is over. New ones cost a restart of each member.
+    /// Whether a third of the validity of the roots that were made in advance is over. New ones cost a restart of each member.
     fn spare_has_aged(&self) -> bool {
         let validity = || {
             let (text, _) = self.pair(self.rotation.sets.get(1).copied(), Root::Agent).ok()?;
@@ -82,7 +82,7 @@ impl Ring {
         if self.rotation.phase.is_none() && self.rotation.again { self.begin(site, true) } else { Ok(()) }
     }
 
-    /// What other sites are told.
+    /// The announcement for other sites.
     pub fn announced(&self) -> Result<Announced, Error> {
         let Rotation { generation, sets, retired, .. } = &self.rotation;
         let (agent, peer, client) =
@@ -115,7 +115,7 @@ impl SitePki {
         Ok(durable::read(&self.folder.join(RING), FORMAT)?)
     }
 
-    /// The same, or one with the first roots.
+    /// The stored ring, or one with the first roots.
     pub fn ring_or_first(&self) -> Result<Ring, Error> {
         if let Some(ring) = self.ring()? {
             return Ok(ring);

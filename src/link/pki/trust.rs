@@ -215,7 +215,7 @@ impl TrustFolder {
         self.folder.join(site).join("announced.json")
     }
 
-    /// What a site has announced last, unless it was introduced anew since.
+    /// What a site has announced last, unless it was introduced again since.
     fn announced(&self, site: &str) -> Result<Option<Announced>, Error> {
         let Some(known) = self.read(site)? else { return Ok(None) };
         let last: Option<Announced> = durable::read(&self.announced_path(site), ANNOUNCED)?;

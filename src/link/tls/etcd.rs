@@ -53,7 +53,7 @@ impl EtcdTls {
         Self::of(Files::Own(roots, leaf))
     }
 
-    /// The same for an external etcd.
+    /// Loads the files for an external etcd.
     pub fn external(files: ExternalTls) -> Result<Self, Error> {
         Self::of(Files::External(files))
     }

@@ -92,7 +92,7 @@ impl Provided {
         checked.map(drop).map_err(|error| format!("tls.crt is not valid for {host} under serverCA: {error}"))
     }
 
-    /// Those in the files of a member, which `file` reads by name.
+    /// The provided certificates in the files of a member, which `file` reads by name.
     pub fn among(file: impl Fn(&Path) -> Option<String>) -> Option<Self> {
         let names = Certificates::in_folder(Path::new(""));
         Some(Self {

@@ -46,7 +46,7 @@ pub(super) type Stream = Either<TlsStream<TcpStream>, TcpStream>;
 /// Makes a new connection.
 pub(super) type Dial = Box<dyn Fn() -> BoxFuture<'static, Result<Stream, DialError>> + Send + Sync>;
 
-/// See the module; cheap to clone. The connection ends with the last clone.
+/// A gRPC channel that connects at the first call; cheap to clone. The connection ends with the last clone.
 #[derive(Clone)]
 pub struct Channel {
     shared: Arc<Inner>,

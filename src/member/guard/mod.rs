@@ -197,7 +197,7 @@ pub fn check(volume: &Volume, vouched: Option<Vouched>) -> Result<(Findings, Ver
     judge(volume, Findings::gather(volume, vouched)?)
 }
 
-/// The same after etcd has exited repeatedly with this cause: the database is checked too.
+/// Runs the guard after etcd has exited repeatedly with this cause: the database is checked too.
 pub fn check_after_exits(
     volume: &Volume,
     vouched: Option<Vouched>,

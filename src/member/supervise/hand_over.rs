@@ -30,7 +30,8 @@ pub(super) struct Clients {
 }
 
 impl Supervisor {
-    /// Before a restart of etcd. A leader is restarted only as the only voter, whose clients have no other member.
+    /// Moves clients away before a restart of etcd.
+    /// A leader is restarted only as the only voter, whose clients have no other member.
     pub(super) async fn hand_over_for_restart(&mut self) {
         if self.clients.after.is_zero() {
             return;

@@ -62,7 +62,7 @@ const WELL_MS: u64 = 5_000;
 const NAMELESS_MS: u64 = 60_000;
 /// How long to wait for the answer of the agents (rule I5): etcd must also start without any agent.
 const ASK_MS: u64 = 2_000;
-/// Before a restart of etcd. The longest pause limits the load on a broken machine, and permits a quick start after a
+/// Pause before a restart of etcd. The longest pause limits the load on a broken machine, and permits a quick start after a
 /// repair.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);

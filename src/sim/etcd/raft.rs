@@ -29,7 +29,7 @@ impl Cluster {
     }
 
     fn stop_removed(&mut self) {
-        // A removed member that has missed its removal is told so by the first peer that it connects to.
+        // A removed member that has missed its removal learns of it from the first peer that it connects to.
         for at in 0..self.nodes.len() {
             let node = &self.nodes[at];
             let reports =

@@ -1,4 +1,4 @@
-//! What agents hear of each other and of their supervisors, and whom they believe.
+//! Which reports of other agents and of supervisors an agent receives, and which it accepts.
 
 use quorate_core::federation::change::Change::Remove;
 use quorate_core::federation::observed::{LeaderClaim, MemberList, SiteObservation};

@@ -41,7 +41,7 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) async fn new(binary: PathBuf, seed: u64) -> Result<Self> {
         let real = Etcd::three(binary)?;
-        // The calm counts from here.
+        // The time without faults counts from here.
         real.serves().await?;
         let members = real
             .members

@@ -25,7 +25,7 @@ use crate::writer;
 
 /// Clients at the same time.
 const CLIENTS: u32 = 4;
-/// Between two objects of one client: often enough to see short gaps, and seldom enough to leave the machine to etcd.
+/// Time between two objects of one client: often enough to see short gaps, and seldom enough to leave the machine to etcd.
 const PACE: Duration = Duration::from_millis(200);
 /// How long a request may take.
 const DEADLINE: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ const LABEL: &str = "user";
 /// Numbers of objects.
 type Numbers = BTreeSet<usize>;
 
-/// See the module.
+/// A client that creates objects at one API server all the time, and watches them.
 pub(super) struct User {
     pub(super) cluster: String,
     pub(super) progress: Progress,

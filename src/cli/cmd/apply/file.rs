@@ -47,7 +47,7 @@ impl ManifestFile {
             return Ok(Self::Known(file));
         }
         let path = site.manifests.join(format!("{}.{}.yaml", key.namespace, key.name));
-        // Written a moment ago: the agent looks at its folder once a second.
+        // Written a moment ago: the agent reads its folder once a second.
         if text::read(&path).is_ok_and(|text| document(&text, key).is_some()) {
             return Ok(Self::Known(path));
         }

@@ -32,7 +32,7 @@ pub(in crate::cmd) enum Restore {
     Only(RestoreSpec),
 }
 
-/// See the module.
+/// What applying one `FederatedEtcd` would change.
 pub(in crate::cmd) struct Preview {
     pub(in crate::cmd) key: FederationKey,
     pub(in crate::cmd) digest: Digest,

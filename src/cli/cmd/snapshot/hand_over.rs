@@ -25,7 +25,7 @@ pub(super) struct Args {
     /// Folder or URL that etcd-backup-restore has as its store prefix, without `v2`
     #[arg(value_name = "PLACE")]
     target: String,
-    /// Mark the snapshot as final: its etcd has stopped for good. The backup must be undamaged, and end at --revision
+    /// Mark the snapshot as final: its etcd has stopped permanently. The backup must be undamaged, and end at --revision
     #[arg(long = "final", requires = "revision", conflicts_with = "at")]
     is_final: bool,
     /// Output format

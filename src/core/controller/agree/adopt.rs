@@ -11,7 +11,7 @@ use crate::id::{Digest, IncarnationId, PeerUrl, SiteName, Slot};
 use crate::reason::{Code, Reason};
 use crate::{ballot, trust};
 
-/// While something is missing.
+/// Delay between two requests for certificates while one is missing.
 const CERTIFY_RETRY_MS: u64 = 1_000;
 /// Certificates are renewed at two thirds of ninety days.
 const RENEW_MS: u64 = 10 * 60 * 1000;
@@ -23,7 +23,7 @@ struct Trusted(Option<Digest>);
 /// The state of the external CA at this site.
 #[derive(Debug, Default)]
 pub(crate) struct Adopting {
-    /// The roots in force; none = not set yet.
+    /// The roots that are trusted now; none = not set yet.
     trusted: Option<Trusted>,
     /// The roots that are being set.
     trusting: Option<Trusted>,
@@ -41,7 +41,7 @@ impl Controller {
         self.record.agreed()?.adopt.as_ref()
     }
 
-    /// The same, if this site declares it and it may still have members.
+    /// The external etcd, if this site declares it and it may still have members.
     pub(crate) fn declares(&self) -> Option<&AdoptSpec> {
         let adopt = self.adopts().filter(|adopt| adopt.cluster == self.names.site)?;
         (self.listed().next().is_none() || self.listed().any(|m| self.external(m))).then_some(adopt)
@@ -179,7 +179,7 @@ impl Controller {
         self.commands.push(Command::Reply(id, Reply::Certified(Err(reason))));
     }
 
-    /// The external members, for which this site speaks: nothing but their status is known.
+    /// The external members, which this site reports: nothing but their status is known.
     pub(crate) fn external_members(&self) -> Vec<LocalMember> {
         let Some(adopt) = self.declares() else { return Vec::new() };
         let report = |m: &ListedMember| {

@@ -20,7 +20,7 @@ use crate::{node, recovery};
 
 /// The time limit for one round of requests.
 const ROUND_MS: u64 = 3_000;
-/// Between two rounds: votes also arrive by gossip.
+/// Time between two rounds: votes also arrive by gossip.
 const BALLOT_RETRY_MS: u64 = 500;
 /// The time limit for a non-participant to answer whether it has a federation of this name.
 const NAMING_MS: u64 = 1_000;
@@ -172,7 +172,7 @@ impl Controller {
                 }
             }
             BallotMove::Join(joining) => {
-                // With the former sites: they may have all the voters, and are not heard otherwise.
+                // With the former sites: they may have all the voters, and their messages would be ignored otherwise.
                 let joined = ballot::join(&record, joining, own.digest, &own.spec);
                 let former = |next: Record, (_, reported): &(SiteName, AgedObservation)| {
                     next.catch_up_former(&reported.observation.record).unwrap_or(next)

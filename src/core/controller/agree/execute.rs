@@ -11,7 +11,7 @@ use crate::membership::step::{Decision, StepKind};
 use crate::membership::{plan, safety};
 use crate::reason::{Code, Reason};
 
-/// After a step that was not taken; etcd itself requires some seconds between changes.
+/// Delay after a membership step that was not taken; etcd itself requires some seconds between changes.
 const STEP_RETRY_MS: u64 = 500;
 /// A leader whose agent cannot execute hands leadership over at most once in this time.
 const STEP_ASIDE_MS: u64 = 10 * 60 * 1000;

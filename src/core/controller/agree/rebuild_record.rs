@@ -14,7 +14,7 @@ use crate::intent::record::Record;
 use crate::membership::quorum::quorum;
 use crate::node;
 
-/// Between two rounds of requests.
+/// Time between two rounds of requests.
 const FETCH_RETRY_MS: u64 = 2_000;
 const REPLY_TIMEOUT_MS: u64 = 4_000;
 
@@ -131,7 +131,7 @@ impl Controller {
     }
 
     fn hosts(&self, site: &SiteName, member: &ListedMember) -> bool {
-        // Only the local CR shows which site speaks for external members.
+        // Only the local CR shows which site reports external members.
         let reports = self.local_spec.as_ref().and_then(|own| own.spec.adopts()) == Some(site);
         member.peer_url.slot(&self.names.federation.name).map_or(reports, |(host, _)| host == *site)
     }

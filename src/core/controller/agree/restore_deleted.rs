@@ -5,7 +5,7 @@ use crate::controller::durable::{Change, RECORD, Stored};
 use crate::controller::{Command, Controller, Failure, Loaded};
 use crate::reason::{Code, Reason};
 
-/// After a failed attempt.
+/// Delay after a failed attempt.
 const WRITE_RETRY_MS: u64 = 2_000;
 
 /// What is still to be restored.

@@ -130,7 +130,7 @@ impl Controller {
         }
     }
 
-    /// Hands the replies of the rounds that are over to whoever has asked.
+    /// Hands the replies of the rounds that are over to the step that has asked.
     pub(crate) fn end_rounds(&mut self) {
         while let Some(at) = self.rounds.open.iter().position(|round| round.wait_ms(self.now) == 0) {
             let Round { purpose, replies, .. } = self.rounds.open.remove(at);

@@ -14,7 +14,7 @@ use crate::id::{Digest, MemberId, SiteName};
 use crate::membership::agreement;
 use crate::timing;
 
-/// After a site that did not have it.
+/// Delay after a site did not have the requested spec.
 const FETCH_RETRY_MS: u64 = 2_000;
 const REPLY_TIMEOUT_MS: u64 = 3_000;
 

@@ -1,4 +1,4 @@
-//! Assigns the local backups their duty, and lets steps wait for a look at the files.
+//! Assigns the local backups their job, and lets steps wait for an audit of the files.
 
 use crate::backup::{self, Assignment, BackupJob, Copies, Earlier, Leader, Role, Run, Wanted, Work};
 use crate::controller::{Command, Controller};
@@ -40,7 +40,7 @@ impl Controller {
         Some((uid, self.record.epoch.max(before.unwrap_or_default())))
     }
 
-    /// Sends the duty if it has changed.
+    /// Sends the backup job if it has changed.
     pub(crate) fn assign_backups(&mut self) {
         if self.settings.backups.is_none() {
             return;

@@ -13,14 +13,14 @@ use crate::restart::spare::{self, Turn};
 use crate::restart::token::{self, TokenGrant, TokenRequest, Tokens};
 use crate::restart::{self, Cause, Restart, upgrade};
 
-/// After a refusal: what blocks a restart takes seconds to pass.
+/// Delay after a refused request for the token: what blocks a restart takes seconds to pass.
 const TOKEN_RETRY_MS: u64 = 2_000;
-/// After the refusal of a turn, for which no host waits.
+/// Delay after the token was refused for an autoscaler's turn, for which no host waits.
 const SPARE_RETRY_MS: u64 = 60_000;
-/// After a permission that the host did not use, as on a node that stays cordoned: long enough for the token to expire,
+/// Delay after a permission that the host did not use, as on a node that stays cordoned: long enough for the token to expire,
 /// so that membership steps and other members get their turn.
 const UNUSED_RETRY_MS: u64 = 2 * token::TOKEN_MS;
-/// After a permission could not be revoked.
+/// Delay after the permission to evict could not be revoked.
 const REVOKE_RETRY_MS: u64 = 1_000;
 /// How long the executor may take to answer.
 const REPLY_TIMEOUT_MS: u64 = 6_000;
@@ -53,7 +53,7 @@ pub(crate) struct Restarts {
 /// What the host may evict, as far as known.
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Evictable {
-    /// A permission of an earlier agent may still be in force.
+    /// A permission of an earlier agent may still be valid.
     #[default]
     Unsure,
     /// Nothing.
@@ -68,7 +68,7 @@ enum Evictable {
 enum Changing {
     Permits,
     Revokes,
-    /// The same, but it has to be repeated: a permission may be in force afterwards.
+    /// The revocation has to be repeated: a permission may be valid afterwards.
     RevokesInVain,
 }
 

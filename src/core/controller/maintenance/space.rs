@@ -11,12 +11,12 @@ use crate::restart::{Cause, space, token};
 
 /// The other members compact at the same time as the local one. They get as long again, and this much more.
 const COMPACTING_MS: u64 = 1_000;
-/// Before a database counts as still full: its last sample may be from before the restart.
+/// Delay before a database counts as still full: its last sample may be from before the restart.
 const STALE_MS: u64 = 3_000;
 /// How long a request waits for a voter, not counting the time that its etcd takes to start: it often follows the
 /// restart for a larger quota, and a full database is slow to open.
 const RETURN_MS: u64 = 10_000;
-/// Between two attempts to end the alarm.
+/// Time between two attempts to end the alarm.
 const DISARM_MS: u64 = 2_000;
 /// A request is given up after this time without progress, so that it restarts no member long afterwards.
 const RECLAIM_TIMEOUT_MS: u64 = 15 * 60_000;

@@ -15,16 +15,16 @@ use crate::reason::{Code, Reason};
 use crate::restart::upgrade::{self, Move};
 use crate::{node, served};
 
-/// Between two runs of the new program: the operator may install it meanwhile, or replace it.
+/// Time between two runs of the new program: the operator may install it meanwhile, or replace it.
 const INSPECT_MS: u64 = 5_000;
-/// Between two calls that enable or cancel a downgrade: meanwhile the members report its effect.
+/// Time between two calls that enable or cancel a downgrade: meanwhile the members report its effect.
 const DOWNGRADE_MS: u64 = 5_000;
 
 /// How long all sites keep checking a version that an operator has asked about.
 const ASKED_MS: u64 = 20_000;
 /// An etcd that has merely crashed is back well before this, with its own version.
 const EXITED_MS: u64 = 10_000;
-/// Between two grants for a voter that is down: meanwhile its report shows the effect.
+/// Time between two grants for a voter that is down: meanwhile its report shows the effect.
 const GRANT_MS: u64 = 3_000;
 
 /// What this agent has seen of the change.
@@ -188,7 +188,7 @@ impl Controller {
         }
     }
 
-    /// A supervisor that does not report its grant may not find the program, and could not be told to go back.
+    /// A supervisor that does not report its grant may not find the program, and could not be rolled back.
     pub(crate) fn inspected(&mut self, version: SmolStr, mut found: Result<Version, Reason>) {
         let outdated = |report: &MemberReport| report.options.is_some() && report.granted.is_none();
         if !self.facts.images && self.facts.reports.iter().any(outdated) {

@@ -7,7 +7,7 @@ use crate::federation::observed::{Alarm, AlarmKind};
 use crate::id::Revision;
 use crate::membership::alarm;
 
-/// Between two attempts: meanwhile the members report that the alarm is gone.
+/// Time between two attempts: meanwhile the members report that the alarm is gone.
 const PACE_MS: u64 = 5_000;
 
 impl Controller {

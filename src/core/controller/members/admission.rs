@@ -6,7 +6,7 @@ use crate::id::Epoch;
 use crate::isolation::{self, Admission, Delivery, UserRoots};
 use crate::reason::{Code, Reason};
 
-/// After a call has failed.
+/// Delay after a call has failed.
 const RETRY_MS: u64 = 2_000;
 /// An operator may change the setting with `etcdctl`. Each check adds an entry to etcd's log.
 const RECHECK_MS: u64 = 5 * 60_000;

@@ -108,7 +108,7 @@ impl Controller {
         }
     }
 
-    /// A supervisor is sent these options: exits count anew.
+    /// A supervisor is sent these options: exits are counted from zero.
     pub(super) fn expect_start(&mut self, slot: &Slot, options: &EtcdOptions) {
         for starts in self.starts.iter_mut().filter(|starts| starts.slot == *slot) {
             (starts.options, starts.first_exit) = (Some(Box::new(options.clone())), None);

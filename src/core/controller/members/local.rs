@@ -17,7 +17,7 @@ use crate::{returned, served};
 
 /// How much later than the answer to a grant the report with its effect may arrive; the two are sent independently.
 const REPORT_MS: u64 = 10_000;
-/// After a failure.
+/// Delay after a failure.
 const ACTION_RETRY_MS: u64 = 1_000;
 /// After so many attempts a loss stands: an older supervisor never takes one back.
 const RESUMES: u8 = 10;

@@ -9,9 +9,9 @@ use crate::isolation::Delivery;
 use crate::rotation::MemberRoots;
 use crate::trust::{self, Roots};
 
-/// While files or certificates are on their way to a member.
+/// Interval of checks while files or certificates are on their way to a member.
 const DELIVERY_RETRY_MS: u64 = 1_000;
-/// After a supervisor has not answered, as an older one never does; and before certificates are written again.
+/// Delay after a supervisor has not answered, as an older one never does; and before certificates are written again.
 const UNANSWERED_MS: u64 = 20_000;
 /// Certificates are renewed at two thirds of ninety days.
 const RENEW_MS: u64 = 10 * 60 * 1000;

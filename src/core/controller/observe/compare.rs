@@ -8,7 +8,7 @@ use crate::federation::observed::{AlarmKind, DataCheck, ListedMember, MemberList
 use crate::id::{MemberId, Term};
 use crate::reason::Code;
 
-/// Between two attempts, if the first gave no result.
+/// Time between two attempts, if the first gave no result.
 const PACE_MS: u64 = 1_000;
 /// How old a comparison may get: a disk can corrupt the data of a healthy member, and nothing else would show it.
 const COMPARE_INTERVAL_MS: u64 = 60 * 60 * 1_000;

@@ -17,7 +17,7 @@ use crate::federation::watermark::Watermark;
 use crate::id::{IncarnationId, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::{node, recovery};
 
-/// Between two polls of the local members. Together with the two seconds between pings this stays well below the 5 s
+/// Time between two polls of the local members. Together with the two seconds between pings this stays well below the 5 s
 /// after which an agent counts as unreachable.
 const SAMPLE_ACTIVE_MS: u64 = 500;
 const SAMPLE_IDLE_MS: u64 = 1_500;

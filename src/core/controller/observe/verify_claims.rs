@@ -1,7 +1,7 @@
 //! Checks reports of other sites against the local etcd. An attacker with the certificate of one site must not be able
 //! to remove members of others or to change the desired state, only to delay changes.
 //!
-//! Without a leader in the local etcd, a lying site cannot be told from one that knows more. Then no step is
+//! Without a leader in the local etcd, a lying site cannot be distinguished from one that knows more. Then no step is
 //! acknowledged. But results of intents and the removal of this site are accepted: a site that was away or removed
 //! would never learn of them otherwise. A site that hibernates accepts no removal: it can ask its etcd after the wake.
 
@@ -47,7 +47,7 @@ impl Controller {
             Lead::Unknown | Lead::Asked | Lead::Known(None) => return Err(Code::ExecutorUnavailable.into()),
             Lead::Known(Some(leader)) => leader,
         };
-        // The site that declares an external etcd speaks for its members.
+        // The site that declares an external etcd reports its members.
         let adopts = || self.record.effective.as_ref().and_then(|effective| effective.spec.adopts().cloned());
         let host = leader.peer_url.slot(&self.names.federation.name).map(|(host, _)| host).or_else(adopts);
         if host.as_ref() == Some(site) {

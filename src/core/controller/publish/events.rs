@@ -43,7 +43,7 @@ impl Events {
         self.since(0)
     }
 
-    /// Those after the one with this number.
+    /// The events after the one with this number.
     pub fn since(&self, number: u64) -> Vec<Event> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.iter().filter(|event| event.number > number).cloned().collect()

@@ -7,7 +7,7 @@ use crate::id::{SiteName, Slot};
 use crate::membership::safety;
 use crate::trust;
 
-/// The members of other sites. Unknown values leave the previous ones in force.
+/// The members of other sites. Unknown values keep the previous ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RemoteMembers {
     /// The addresses that the sites publish for their own members.
@@ -52,7 +52,7 @@ impl Controller {
         if known && !self.deleted && !self.at_rest() { self.sites() } else { Vec::new() }
     }
 
-    /// The addresses that other sites publish for their members. A site speaks only for its own.
+    /// The addresses that other sites publish for their members. A site may publish only those of its own.
     fn remote_endpoints(&self) -> Vec<MemberEndpoint> {
         let reported =
             |site: &SiteName| self.tracker.observation(site).map(|o| o.endpoints.clone()).unwrap_or_default();

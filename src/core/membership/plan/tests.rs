@@ -197,7 +197,7 @@ fn a_plan_goes_on_to_the_end() {
         assert_eq!(end, Decision::Done);
         steps.iter().map(|planned| planned.step.kind.name()).collect::<Vec<_>>().join(" ")
     };
-    // The next member may get the same id, but its data are compared anew.
+    // The next member may get the same id, but its data are compared again.
     let different = planned(&format!("{THREE} learner different\noffer north"), &[]);
     assert_eq!(different, "RemoveLearner AddLearner Promote");
     assert_eq!(planned(THREE, &[2, 3]), "UpdateUrl UpdateUrl");

@@ -36,7 +36,7 @@ use crate::watch::events_of;
 /// The sleep while no reconcile is scheduled.
 const IDLE: Duration = Duration::from_hours(1);
 
-/// See the module; cheap to clone.
+/// Reconciles a federation when another client changes or deletes one of its objects; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Healing(Arc<State>);
 
@@ -73,7 +73,7 @@ impl Healing {
         self.0.deleting.lock().remove(&(kind, namespace.into(), name.into()))
     }
 
-    /// Processes the deletion of a record, which the ledger's watch has seen.
+    /// Processes the deletion of a record, which the record watch has seen.
     pub(crate) fn record_deleted(&self, record: ObjectKey, federation: &str) {
         self.strayed(Secret::KIND, Strayed { place: record, federation: federation.into(), deleted: true });
     }
@@ -96,7 +96,7 @@ impl Healing {
 
     /// Watches the configured namespaces and triggers reconciles, until dropped.
     pub(crate) async fn follow(&self, client: &Client, section: &Kubernetes, registry: &Registry) {
-        // The ledger watches the records, with their content.
+        // The record watch reads the records, with their content.
         let no_record = format!(",{}!=record", names::KIND);
         let theirs = ",endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io";
         let mut all = vec![

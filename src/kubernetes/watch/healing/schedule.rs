@@ -23,7 +23,7 @@ pub(super) struct Due {
     pub(super) why: Vec<String>,
 }
 
-/// See the module. Times are those of one monotonic clock, in ms.
+/// When each federation with a changed object is reconciled. Times are those of one monotonic clock, in ms.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     due: BTreeMap<FederationKey, Due>,
