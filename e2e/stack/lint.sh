@@ -42,6 +42,40 @@ check_pure_core() {
   ! grep -xE "$impure" <<<"$names"
 }
 
+# without PACKAGE CRATES: fails if a package, built alone, depends on a crate of this pattern at any depth.
+without() {
+  local names
+  names=$(cargo tree --quiet -p "$1" --all-features --edges normal,dev --prefix none | cut -d ' ' -f 1 | sort -u) || return 1
+  ! grep -xE "$2" <<<"$names" | sed "s/^/$1 depends on /"
+}
+check_layers() {
+  local found=0
+  # quorate-api has `kube` for the derive macro of the CRDs, without its client.
+  without quorate-agent 'kube-client|kube-runtime|quorate-kubernetes' || found=1
+  without quorate-cases quorate-agent || found=1
+  without quorate-kubernetes-cases quorate-agent || found=1
+  without quorate quorate-sim || found=1
+  return "$found"
+}
+
+# MODULE OTHER for each top-level module of a crate, and each name that it takes from the root of that crate.
+imports() {
+  local file path up
+  while read -r file; do
+    path=${file#"$1"/} && path=${path%.rs} && path=${path%/mod}
+    up=$(sed -E 's|[^/]+/?|super::|g' <<<"$path")
+    tokens "(?<!::)\b(?:crate::|$up)\K(?:\w+|\{[^;]*)" "$file" | sed -E 's/^[^:]*://; s/::(\{[^}]*\}|\w+)//g' | grep -oE '\w+' |
+      sed "s/^/${path%%/*} /" || true
+  done < <(find "$1" -name '*.rs' -not -name lib.rs)
+}
+check_imports() {
+  local crate found=0
+  for crate in src/agent src/kubernetes src/gardener; do
+    imports "$crate" | tsort >/dev/null || { echo "$crate: these modules import each other"; found=1; }
+  done
+  return "$found"
+}
+
 # Programs and tests use the same features of each crate: otherwise everything that depends on it is built twice. The
 # crate with the end-to-end tests enables the features that are missing.
 features() { # EDGES -> each crate with its features
@@ -129,19 +163,38 @@ headings() {
     sed -E 's/[^[:alnum:] _-]//g; s/ /-/g'
 }
 
-# What users read has the terms of docs/concepts/glossary.md. e2e/stack/words.txt lists the words that they replace.
+# tokens PATTERN FILE...: FILE:MATCH for each match outside of comments, strings and characters.
+tokens() {
+  grep -HPzo '(?s)(?://[^\n]*|r(#+)".*?"\1|\br"[^"]*"|"(?:\\.|[^"\\])*+"|\x27(?:\\.|[^\\])\x27)(*SKIP)(*F)|'"$1" "${@:2}" | tr '\n\0' ' \n'
+}
+
+# FILE: IDENTIFIER for each identifier or name of these files with a word of words.txt, or that is a bare AGAIN.
+retired_identifiers() {
+  local words except
+  words=$(sed -nE 's/^~?([^#\t]+)\t.*/\1/p' e2e/stack/words.txt | tr ' ' _ | paste -sd'|')
+  except=$(sed -n 's/^#~ //p' e2e/stack/words.txt)
+  { tokens '\w{3,}' "$@"; printf '%s\n' "$@" | sed -E 's|.*/(.*)\.rs|&:\1|'; } | LC_ALL=C sort -u | grep -vE ":($except)$" |
+    sed -E 'h; s/.*://; s/([a-z0-9])([A-Z])/\1_\2/g; s/.*/_\L&_/; G; s/\n/ /' |
+    grep -E "^\w*_($words)_|:(\w+_)?AGAIN(_\w+)?$" | sed -E 's/^\w+ //; s/:/: /'
+}
+
+# What users read, and every identifier, has the terms of docs/concepts/glossary.md. e2e/stack/words.txt lists the words that they replace.
 check_words() {
-  local words except found=0
-  words=$(sed -nE 's/^([^#\t]+)\t.*/\1/p' e2e/stack/words.txt | paste -sd'|')
+  local words except sources sample found=0
+  words=$(sed -nE 's/^([^#~\t]+)\t.*/\1/p' e2e/stack/words.txt | paste -sd'|')
   except=$(sed -nE 's/^#= //p' e2e/stack/words.txt | paste -sd'|')
   { git grep -niwE "$words" -- '*.md' Makefile charts/quorate/values.yaml 'charts/**/NOTES.txt' charts/quorate/files 'src/cli/**/*.snap'
     git grep -nE "\"[^\"]*\\b($words)\\b[^\"]*\"|/// [^\"]*\\b($words)\\b" -- demo src/cli src/core/reason.rs src/core/reason src/core/condition.rs
   } | grep -vE "$except" | sed -E 's/^([^:]+:[0-9]+):[[:space:]]*/\1: /' | cut -c 1-160 && found=1
+  mapfile -t sources < <(rust_files)
+  ! retired_identifiers "${sources[@]}" || found=1
+  sample=$(retired_identifiers <(echo 'fn as_wished(lookup: BackupVault) { "told"; AGAIN } // heard') | cut -d ' ' -f 2 | xargs)
+  [[ $sample == 'AGAIN BackupVault as_wished' ]] || { echo "the search for identifiers is broken: it finds '$sample'"; found=1; }
   [[ $found == 0 ]] || echo "use the terms of docs/concepts/glossary.md instead; e2e/stack/words.txt names them"
   return "$found"
 }
 
-all=(fmt lock_file file_size links words no_unsafe scripts image_files pure_core one_crypto one_build deny clippy generated)
+all=(fmt lock_file file_size links words no_unsafe scripts image_files pure_core layers imports one_crypto one_build deny clippy generated)
 [[ $# -gt 0 ]] || set -- "${all[@]}"
 for check in "$@"; do
   declare -F "check_$check" >/dev/null || die "no check $check; there are: ${all[*]}"

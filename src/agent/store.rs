@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_folder_is_of_one_site_for_ever() {
+    fn a_state_folder_is_of_one_site_permanently() {
         let folder = tempfile::tempdir().unwrap();
         let open = StateFolder::open(folder.path(), &fixed("east")).unwrap();
         assert!(matches!(StateFolder::open(folder.path(), &fixed("east")), Err(Error::Lock(_))));

@@ -63,11 +63,11 @@ fn certificates(minor: Minor) -> Result<Outcome> {
         )
         .await?;
         // Another trust domain.
-        let abroad = SitePki::init(&folder.path().join("abroad"), "west", "other.test")?;
+        let other_mesh = SitePki::init(&folder.path().join("other_mesh"), "west", "other.test")?;
         refused(
             &neighbours,
             "another trust domain",
-            &abroad.agent_pair(),
+            &other_mesh.agent_pair(),
             &["connection refused", "other.test"],
         )
         .await?;

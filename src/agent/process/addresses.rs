@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn federations_have_blocks_of_their_own_for_ever() {
+    fn federations_have_blocks_of_their_own_permanently() {
         let state = tempfile::tempdir().unwrap();
         let addresses = Addresses::load(site(state.path(), ""), &[]);
         assert_eq!(peer_port(&addresses, "main", 0), None);

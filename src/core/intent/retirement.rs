@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_that_is_about_to_come_is_not_taken_out() {
+    fn a_site_that_is_about_to_come_is_not_removed() {
         let south = record(1, &["east", "west"]);
         assert_eq!(south.with_participation(&site("south")), None, "it hears of a spec from before its time");
         let own = spec(&["middle", "south"]);

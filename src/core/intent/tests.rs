@@ -359,7 +359,7 @@ fn a_late_copy_changes_nothing_where_its_effect_is_or_its_member_is_not() {
 
 /// East led, and has lost the record that would tell whether it announced that the spec is effective.
 #[test]
-fn an_activation_that_is_in_force_nowhere_ends_without_its_executor() {
+fn an_activation_that_is_effective_nowhere_ends_without_its_executor() {
     let (generation, digest) = (Generation(2), Digest([7; 32]));
     let activation = intent(5, 1, IntentKind::ActivateSpec { generation, digest, timing: None }, &["east"]);
     let closing = intent(6, 2, PROMOTE, &["west"]);

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_in_force_already_changes_nothing() {
+    fn a_file_that_is_effective_already_changes_nothing() {
         let story = Story::read(THREE);
         let (mut view, desired) = (story.view(), story.desired());
         let spec = spec(&["east", "north", "west"]);

@@ -362,7 +362,7 @@ impl Supervisor {
         self.asking = false;
         let (volume, vouched) = (self.volume.clone(), self.vouched);
         // Read before the guard runs: if the directory is replaced afterwards, the next tick detects it.
-        let looked_at = log_folder(&self.volume);
+        let examined = log_folder(&self.volume);
         self.arrivals.checking(&self.volume);
         let cause = self.suspects_database();
         // The guard reads the whole log, which would block the thread that answers the agent.
@@ -409,7 +409,7 @@ impl Supervisor {
             }
             permit.how = StartMode::Resume;
         }
-        match self.spawn(&permit, looked_at).await {
+        match self.spawn(&permit, examined).await {
             Ok(()) => {
                 tracing::info!(how = ?permit.how, incarnation = %permit.incarnation.id, "etcd started");
                 self.process = Process::Starting;
@@ -435,7 +435,7 @@ impl Supervisor {
         restore::restored(&self.options, &self.volume, permit, log).await
     }
 
-    async fn spawn(&mut self, permit: &guard::Permit, looked_at: Option<(u64, u64)>) -> Result<(), Reason> {
+    async fn spawn(&mut self, permit: &guard::Permit, examined: Option<(u64, u64)>) -> Result<(), Reason> {
         self.granted = Some(permit.grant.settings.version.clone());
         let Program { path: etcd, minor, .. } =
             program::find(&self.options.etcd_dir, &permit.grant.settings.version)
@@ -472,7 +472,7 @@ impl Supervisor {
         self.phase = Phase::Running(Box::new(Running {
             child,
             since_ms: now_ms,
-            log: looked_at.filter(|_| permit.how == StartMode::Resume),
+            log: examined.filter(|_| permit.how == StartMode::Resume),
             answers: false,
             options: permit.grant.settings.clone(),
             roots,

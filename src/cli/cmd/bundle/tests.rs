@@ -113,7 +113,7 @@ async fn no_private_key_no_token_and_no_key_of_a_user_is_in_a_bundle() {
 }
 
 #[test]
-fn only_secrets_are_taken_out_of_texts() {
+fn only_secrets_are_removed_from_texts() {
     let mut counts = Counts::default();
     let certificate = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n";
     assert_eq!(scrub(certificate, &mut counts), certificate);

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn four_at_a_time_and_none_holds_up_the_others_for_ever() {
+    fn four_at_a_time_and_none_holds_up_the_others_permanently() {
         let bootstrap_limit = BootstrapLimit::default();
         assert!((0..AT_ONCE).all(|n| bootstrap_limit.enter(&key(n), 1_000)));
         assert!(!bootstrap_limit.enter(&key(9), 2_000));
