@@ -497,7 +497,7 @@ codes! {
     /// etcd of this voter started before it trusted a site that gets a member: the two members could not connect.
     PeerRootsUnread, None, "etcd of member {member} at site {site} started before it knew all peer CA roots that it needs now",
         "none needed if all sites trust each other: the member is restarted in turn; else run quorate mesh invite there";
-    /// The voters have to read the CA roots of a new site, no voter can be spared, and an older agent rules out a sponsor.
+    /// The voters have to read the CA roots of a new site, no voter can be spared, and an agent before 0.3 rules out a sponsor.
     RestartPausesWrites, Some(Rule::I3), "member {member} at site {site} has to be restarted before site {place} can join; that pauses writes for about {have} s",
         "upgrade quorate at all sites, which needs no pause; or override I3 for this restart, as quorate plan prints";
     /// The agent that answers at the address of a site has other CA roots than the trusted ones, as after a reinstallation.
@@ -620,13 +620,13 @@ codes! {
     /// After a learner was removed, its slot stays empty for half a minute.
     JoinBackoff, None, "a learner at site {site} was removed; the next one is added after a pause",
         "wait";
-    /// An older agent issues certificates that every federation admits, and its members admit those of every federation.
+    /// An agent before 0.3 issues certificates that every federation admits, and its members admit those of every federation.
     UnscopedIssuer, Some(Rule::I22), "certificates of other etcds are admitted, because site {site} runs an older agent",
         "upgrade quorate there";
     /// A member trusts the CA roots of the sites without the name constraint of its federation.
     RootsUnconstrained, Some(Rule::I22), "member {member} at site {site} admits certificates of other etcds until it has read constrained CA roots",
         "members are restarted in turn, a single voter only in a maintenance window or by `quorate certs isolate`; if it stays after a restart, remove the root of the site from clientService.tls.clientCA";
-    /// Certificates that an older agent has issued name no federation, and are admitted by all until they expire.
+    /// Certificates that an agent before 0.3 has issued name no federation, and are admitted by all until they expire.
     UnscopedCertificates, Some(Rule::I22), "certificates that site {site} has issued to other etcds before its upgrade are admitted until {place}",
         "wait, or end that now with `quorate certs isolate` at every site";
     /// It is not known whether the members admit certificates of other federations.

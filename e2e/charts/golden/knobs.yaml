@@ -8,10 +8,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -100,10 +100,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -123,10 +123,10 @@ metadata:
   name: quorate-mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -145,10 +145,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -209,10 +209,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -999,10 +999,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1017,10 +1017,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1114,10 +1114,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1134,10 +1134,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1158,10 +1158,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1184,10 +1184,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1241,10 +1241,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1267,10 +1267,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1296,10 +1296,10 @@ metadata:
   name: quorate-mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1331,10 +1331,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1356,10 +1356,10 @@ spec:
         checksum/config: 24c0671486d93df5ef251f99397af65035f284f59a7cdb4eb4aa2b9f4d86bd2d
         example.com/owner: platform
       labels:
-        helm.sh/chart: quorate-0.1.0
+        helm.sh/chart: quorate-0.3.0
         app.kubernetes.io/name: mesh
         app.kubernetes.io/instance: quorate
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/part-of: quorate
         app.kubernetes.io/managed-by: Helm
         cost-centre: "42"
@@ -1558,10 +1558,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1597,10 +1597,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1637,10 +1637,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1719,10 +1719,10 @@ metadata:
     example.com/contact: platform
     helm.sh/resource-policy: keep
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1805,10 +1805,10 @@ metadata:
   annotations:
     example.com/contact: platform
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"
@@ -1825,10 +1825,10 @@ metadata:
     example.com/contact: platform
     helm.sh/resource-policy: keep
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     cost-centre: "42"

@@ -6,10 +6,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -28,10 +28,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 # The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
@@ -44,10 +44,10 @@ metadata:
   name: mesh-config
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -63,7 +63,7 @@ data:
       namespace: "quorate-system"
       watch: ["etcd","tenants"]
       service: "mesh"
-      image: "ghcr.io/quorate/quorate:0.1.0"
+      image: "ghcr.io/quorate/quorate:0.3.0"
       pullPolicy: IfNotPresent
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
@@ -100,10 +100,10 @@ metadata:
   name: mesh-trust
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -117,10 +117,10 @@ kind: ClusterRole
 metadata:
   name: quorate-system-mesh-nodes
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -134,10 +134,10 @@ kind: ClusterRoleBinding
 metadata:
   name: quorate-system-mesh-nodes
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -157,10 +157,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -211,10 +211,10 @@ metadata:
   name: mesh-federations
   namespace: etcd
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -287,10 +287,10 @@ metadata:
   name: mesh-federations
   namespace: tenants
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -363,10 +363,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -385,10 +385,10 @@ metadata:
   name: mesh-federations
   namespace: etcd
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -407,10 +407,10 @@ metadata:
   name: mesh-federations
   namespace: tenants
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -430,10 +430,10 @@ metadata:
   name: mesh-metrics
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: metrics
@@ -458,10 +458,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: mesh
@@ -482,10 +482,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: agent
@@ -503,12 +503,12 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 42188b7d288de09e3c9f36aa27e0bfdd3f2b7838b58789aaeed56a7fdafd321b
+        checksum/config: 433b2d2a8704bd72e1277c11099895099401df8a7fa10ffaa12d8b5b0c602de9
       labels:
-        helm.sh/chart: quorate-0.1.0
+        helm.sh/chart: quorate-0.3.0
         app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: quorate
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/part-of: quorate
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: agent
@@ -528,7 +528,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: ghcr.io/quorate/quorate:0.1.0
+          image: ghcr.io/quorate/quorate:0.3.0
           imagePullPolicy: IfNotPresent
           # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
@@ -686,10 +686,10 @@ metadata:
   name: mesh-agent-ca
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -716,10 +716,10 @@ metadata:
   name: mesh-peer-ca
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -746,10 +746,10 @@ metadata:
   name: mesh-client-ca
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -775,10 +775,10 @@ kind: ValidatingAdmissionPolicy
 metadata:
   name: quorate-system-mesh-protection
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -856,10 +856,10 @@ kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: quorate-system-mesh-protection
   labels:
-    helm.sh/chart: quorate-0.1.0
+    helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:

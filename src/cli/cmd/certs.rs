@@ -58,7 +58,7 @@ Examples:
         #[command(flatten)]
         common: Common,
     },
-    /// Stop admitting the certificates that older agents have issued to other etcds
+    /// Stop admitting the certificates that agents before 0.3 have issued to other etcds
     ///
     /// It replaces the CA roots, and restarts every member twice without waiting for a window. Applications have to
     /// read their new files in between. Name all clusters with --context, or run it on all machines at the same time.
