@@ -65,10 +65,10 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
         ("replace-a-lost-site.md", "On Kubernetes") | ("isolate.md", _) => Runner::Kubernetes,
         ("replace-a-lost-site.md", "On machines") => Runner::LostMachine,
         ("adopt.md", _) => Runner::Adoption,
-        ("back-up.md", "Three hosts at once") => Runner::ThreeHosts,
+        ("back-up-any-etcd.md", "Three hosts at once") => Runner::ThreeHosts,
         (
-            "back-up.md",
-            "Back up another etcd continuously"
+            "back-up-any-etcd.md",
+            "Back up continuously"
             | "Verify a backup"
             | "Delete old backups"
             | "Restore"
@@ -89,7 +89,7 @@ fn parse(text: &str) -> Result<Vec<Line>> {
     let (mut section, mut block) = ("", "");
     for line in text.lines() {
         if let Some(kind) = line.trim_start().strip_prefix("```") {
-            let known = ["console", "sh", "yaml", "text"].contains(&kind);
+            let known = ["console", "sh", "yaml", "text", "mermaid"].contains(&kind);
             ensure!(known || !block.is_empty(), "{section}: a block of the unknown kind {kind:?}");
             block = kind;
         } else if block.is_empty() && line.starts_with('#') {
