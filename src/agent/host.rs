@@ -15,6 +15,7 @@ use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use tokio::sync::Semaphore;
 
+use crate::adapters::{Records, Runtime};
 use crate::adoption::{AdoptionFiles, credentials, external_peers};
 use crate::backup::Backups;
 use crate::etcd::{EtcdPorts, ExternalAccess, Listens};
@@ -24,7 +25,6 @@ use crate::ids::uuid;
 use crate::local_backups::LocalBackups;
 use crate::metrics::Metrics;
 use crate::peers::{FederationPeers, Mesh};
-use crate::ports::{Records, Runtime};
 use crate::rotation::{Local, Members, Rotator};
 use crate::sponsorship::Sponsored;
 use crate::store;

@@ -2,6 +2,7 @@
 //!
 //! [`run`] wires everything together. All decisions are made in `quorate-core`; this crate does the IO.
 
+pub mod adapters;
 pub mod adoption;
 pub mod backup;
 pub mod etcd;
@@ -16,7 +17,6 @@ pub mod manifests;
 pub mod metrics;
 pub mod peers;
 pub mod platform;
-pub mod ports;
 pub mod process;
 pub mod registry;
 pub mod rotation;

@@ -135,7 +135,7 @@ impl LocalBackups {
     }
 
     /// Gives access to the state for work that does not change the published summary.
-    pub(crate) fn read_state<T>(&self, read: impl FnOnce(&mut BackupState) -> T) -> T {
+    pub(crate) fn edit_unpublished<T>(&self, read: impl FnOnce(&mut BackupState) -> T) -> T {
         read(&mut self.0.local.lock())
     }
 
@@ -176,7 +176,7 @@ impl LocalBackups {
     /// and whether they are labelled as those of a deleted federation.
     pub fn facts(&self) -> (Option<u64>, Option<u64>, bool) {
         let now_ms = self.0.clock.now_ms();
-        self.read_state(|local| (local.age_s(now_ms), local.listed_ago_ms(now_ms), local.labelled))
+        self.edit_unpublished(|local| (local.age_s(now_ms), local.listed_ago_ms(now_ms), local.labelled))
     }
 
     /// The messages about backups of deleted federations that were removed to make room, since the last call.
@@ -190,7 +190,7 @@ impl LocalBackups {
     }
 
     /// Sets the size limit in bytes.
-    pub fn limit(&self, bytes: u64) {
+    pub fn set_size_limit(&self, bytes: u64) {
         self.0.most.store(bytes, Ordering::Relaxed);
     }
 
@@ -205,7 +205,7 @@ impl LocalBackups {
 
     /// The backups of the assigned uid.
     pub(crate) fn repository(&self) -> Result<Arc<Repository>, Fault> {
-        let uid = self.read_state(|local| local.uid()).ok_or_else(unread)?;
+        let uid = self.edit_unpublished(|local| local.uid()).ok_or_else(unread)?;
         let mut known = self.0.repository.lock();
         if let Some(known) = known.as_ref().filter(|known| known.uid == uid) {
             return Ok(Arc::clone(known));
@@ -215,7 +215,7 @@ impl LocalBackups {
 
     /// The sets, once they are read.
     pub(crate) fn sets(&self) -> Result<Arc<Sets>, Fault> {
-        self.read_state(|local| local.sets().cloned()).ok_or_else(unread)
+        self.edit_unpublished(|local| local.sets().cloned()).ok_or_else(unread)
     }
 
     /// Publishes what a repository has found, or why it cannot be read.
@@ -237,7 +237,7 @@ impl LocalBackups {
     pub(crate) async fn scan(&self, depth: Depth) -> Result<(), Fault> {
         let (repository, begun_ms) = (self.repository()?, self.0.clock.now_ms());
         let listed = repository.list(depth >= Depth::Newest).await;
-        self.read_state(|local| local.listed(begun_ms));
+        self.edit_unpublished(|local| local.listed(begun_ms));
         self.found(&repository, listed)?;
         let read = repository.read(depth).await;
         self.found(&repository, read)
@@ -252,7 +252,7 @@ impl LocalBackups {
     }
 
     /// Stores a copy from another site. Returns the SHA-256 of what is durable here.
-    pub async fn take(
+    pub async fn store_copy(
         &self,
         (uid, epoch): (Uid, Epoch),
         entry: Entry,
@@ -363,7 +363,8 @@ impl LocalBackups {
     /// Frees so many bytes by removing backups of deleted federations; false if those are too few.
     pub(crate) async fn evict(&self, bytes: u64) -> bool {
         let Some(root) = self.0.folder.parent() else { return false };
-        let (removed, enough) = leftovers::evict(root, bytes, self.read_state(|local| local.uid())).await;
+        let (removed, enough) =
+            leftovers::evict(root, bytes, self.edit_unpublished(|local| local.uid())).await;
         if !removed.is_empty() {
             self.0.evictions.lock().extend(removed);
             self.announce();

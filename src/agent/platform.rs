@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_core::id::FederationKey;
 
+use crate::adapters::RootStore;
 use crate::fault::Fault;
 use crate::host::{Host, Site};
-use crate::ports::RootStore;
 use crate::registry::Registry;
 use crate::store::StateFolder;
 

@@ -16,12 +16,12 @@ use quorate_link::repeats::Failing;
 use quorate_link::tls::TlsStore;
 use tokio::sync::Notify;
 
+use crate::adapters::{RootStore, Runtime};
 use crate::etcd::EtcdPorts;
 use crate::fault::Fault;
 use crate::handle::Handle;
 use crate::peers::Mesh;
 use crate::peers::roots::{Message, NAMED, RootsFollower};
-use crate::ports::{RootStore, Runtime};
 
 /// Interval of the questions to all sites during a rotation.
 const ROTATING_INTERVAL: Duration = Duration::from_secs(2);

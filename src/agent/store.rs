@@ -14,8 +14,8 @@ use quorate_link::lock::{self, Lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use crate::adapters::Records;
 use crate::fault::Fault;
-use crate::ports::Records;
 
 const SITE: &str = "quorate.site/1";
 const SITE_FILE: &str = "site.json";

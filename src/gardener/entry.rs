@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_agent::adapters::Variables;
 use quorate_agent::fault::Fault;
 use quorate_agent::local_backups::pack::Initial;
-use quorate_agent::ports::Variables;
 use quorate_backup::location::Location;
 use quorate_backup::store::{Object, Store};
 

@@ -129,11 +129,12 @@ fn without_nulls(value: &mut Value) {
     }
 }
 
-/// The object to apply, and its bucket; none for an `Etcd` that has never had a replica. `before` is the object as it is.
+/// The object to apply, and its bucket; none for an `Etcd` that has never had a replica. `existing` is the current
+/// `FederatedEtcd`.
 pub(crate) fn translate(
     etcd: &DynamicObject,
     namespace: &Namespace,
-    before: Option<&DynamicObject>,
+    existing: Option<&DynamicObject>,
     site: &SiteName,
 ) -> Result<Option<(Value, Option<Bucket>)>, Vec<Refusal>> {
     let (name, spec) = (etcd.name_any(), &etcd.data["spec"]);
@@ -144,7 +145,7 @@ pub(crate) fn translate(
         return Err(refusals);
     }
     let replicas = spec["replicas"].as_u64().filter(|replicas| *replicas > 0);
-    let Some(members) = replicas.or_else(|| before?.data["spec"]["members"].as_u64()) else {
+    let Some(members) = replicas.or_else(|| existing?.data["spec"]["members"].as_u64()) else {
         return Ok(None);
     };
     let quota = quantity(&spec["etcd"]["quota"]).unwrap_or_else(|| QUOTA.to_owned());

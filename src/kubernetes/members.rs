@@ -437,7 +437,7 @@ impl MemberObjects {
         let changed = before.data.is_some() && before.data != secret.data;
         self.apply(federation, &secret).await?;
         // The budget has to exist before a pod that could be evicted.
-        self.guard(federation, &objects::member_budget(&owner, slot, false)).await?;
+        self.ensure_budget(federation, &objects::member_budget(&owner, slot, false)).await?;
         let storage = set
             .as_deref()
             .and_then(super::objects::set::made_with)
@@ -485,7 +485,7 @@ impl MemberObjects {
     }
 
     /// Permits a node drain to evict the member of `admitted`, and no other one.
-    pub(crate) async fn admit(
+    pub(crate) async fn permit_eviction(
         &self,
         federation: &FederationKey,
         slots: &[Slot],
@@ -503,7 +503,11 @@ impl MemberObjects {
     }
 
     /// Creates the budget of a member if it has none. An existing one may permit an eviction at the moment.
-    async fn guard(&self, federation: &FederationKey, budget: &PodDisruptionBudget) -> Result<(), Fault> {
+    async fn ensure_budget(
+        &self,
+        federation: &FederationKey,
+        budget: &PodDisruptionBudget,
+    ) -> Result<(), Fault> {
         let parameters =
             PostParams { field_manager: Some(names::MANAGER.to_owned()), ..PostParams::default() };
         match self.api::<PodDisruptionBudget>(federation).create(&parameters, budget).await {

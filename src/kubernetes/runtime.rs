@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_agent::adapters::{Runtime, Variables};
 use quorate_agent::adoption::external_peers;
 use quorate_agent::etcd::Listen;
 use quorate_agent::fault::Fault;
 use quorate_agent::host::Site;
-use quorate_agent::ports::{Runtime, Variables};
 use quorate_agent::store;
 use quorate_agent::supervisors::Supervisors;
 use quorate_agent::supervisors::bundles::Sources;
@@ -613,11 +613,11 @@ impl Runtime for KubernetesRuntime {
         self.shared.section.autoscaling
     }
 
-    async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
+    async fn permit_eviction(&self, slot: Option<&Slot>) -> Result<(), Fault> {
         let shared = &self.shared;
         let slots = shared.local_slots();
         if !slots.is_empty() {
-            shared.member_objects.admit(&shared.federation, &slots, slot).await?;
+            shared.member_objects.permit_eviction(&shared.federation, &slots, slot).await?;
         }
         let Some(slot) = slot.filter(|slot| shared.cache.outdated(&shared.federation, slot)) else {
             return Ok(());

@@ -78,7 +78,7 @@ impl World {
                 self.vouched(s, &slot, mark);
                 Input::Vouched
             }
-            Command::Admit(slot) => Input::Admitted(self.admit(s, agent, slot)),
+            Command::PermitEviction(slot) => Input::EvictionPermitted(self.admit(s, agent, slot)),
             Command::Trust(roots) => {
                 self.sites[s].trusts_external = roots.is_some();
                 Input::Trusted(Ok(roots.is_some()))

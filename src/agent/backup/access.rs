@@ -6,8 +6,8 @@ use quorate_backup::store::{canonical, self_contained};
 use quorate_core::id::{SiteName, Uid};
 use quorate_core::reason::{Code, Reason};
 
+use crate::adapters::Variables;
 use crate::fault::Fault;
-use crate::ports::Variables;
 
 /// Whether a store is reached with the credentials or the file system of the agent, which all federations share.
 pub fn is_shared(url: &str, credentials: Option<&Variables>) -> bool {

@@ -20,11 +20,11 @@ use uuid::Uuid;
 use super::ownership::Owner;
 use super::replicate::Attempts;
 use super::{Backups, access};
+use crate::adapters::{Runtime, Variables};
 use crate::fault::Fault;
 use crate::local_backups::listing::Label;
 use crate::local_backups::repository::Repository;
 use crate::local_backups::{fault, maintain};
-use crate::ports::{Runtime, Variables};
 
 /// A store that is open.
 pub(super) struct Bucket {
@@ -190,7 +190,7 @@ impl<R: Runtime> Backups<R> {
         // A restore applies all later changes to the newest full snapshot, whichever set they belong to.
         let safe = writer.compared == Some((last.id, true)) || own.head.file.last >= last.last;
         if diverged.is_none() && !safe && writer.compared.is_some() {
-            self.local_backups.read_state(|local| local.close(own.head.set));
+            self.local_backups.edit_unpublished(|local| local.close(own.head.set));
         }
         Ok(diverged.is_none() && safe)
     }

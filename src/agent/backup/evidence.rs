@@ -10,9 +10,9 @@ use quorate_link::etcd::{self, EtcdClient};
 use quorate_snapshot::segment::LastChange;
 
 use super::Backups;
+use crate::adapters::Runtime;
 use crate::fault::Fault;
 use crate::local_backups::repository::Repository;
-use crate::ports::Runtime;
 
 /// The time limit for a hash.
 pub(super) const HASH_TIMEOUT: Duration = Duration::from_mins(1);

@@ -11,10 +11,10 @@ use quorate_snapshot::manifest::{Entry, Hash, Kind, Segment, Served, Writer};
 
 use super::Backups;
 use super::evidence::HASH_TIMEOUT;
+use crate::adapters::Runtime;
 use crate::fault::Interrupted;
 use crate::local_backups::fault;
 use crate::local_backups::repository::{Arriving, revision};
-use crate::ports::Runtime;
 
 /// etcd is asked for a hash once per this many files.
 const HASH_EACH: usize = 10;

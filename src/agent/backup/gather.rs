@@ -10,10 +10,10 @@ use quorate_core::id::{Epoch, SiteName, Uid};
 use quorate_link::clock::Clock;
 
 use super::Backups;
+use crate::adapters::Runtime;
 use crate::fault::Fault;
 use crate::local_backups::STILL_READING;
 use crate::local_backups::repository::Repository;
-use crate::ports::Runtime;
 
 /// Delay between two attempts to gather the backups.
 const GATHER_RETRY: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(45);
 
 impl<R: Runtime> Backups<R> {
     pub(crate) async fn gather(&self, assignment: &Assignment, uid: Uid, epoch: Epoch) {
-        if self.local_backups.read_state(|local| local.gathered) >= epoch {
+        if self.local_backups.edit_unpublished(|local| local.gathered) >= epoch {
             return;
         }
         let federation = &self.names.federation;

@@ -25,10 +25,10 @@ use futures::future::{self, BoxFuture};
 use quorate_core::backup::{Assignment, Role};
 use quorate_core::controller::{Names, Sender};
 
+use crate::adapters::Runtime;
 use crate::etcd::EtcdPorts;
 use crate::local_backups::LocalBackups;
 use crate::peers::FederationPeers;
-use crate::ports::Runtime;
 pub use bucket::open;
 
 /// The parts that automatic backups need.

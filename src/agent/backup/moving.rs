@@ -17,10 +17,10 @@ use serde_json::json;
 
 use super::Backups;
 use super::bucket::{Bucket, open};
+use crate::adapters::Runtime;
 use crate::fault::Fault;
 use crate::local_backups::fault;
 use crate::local_backups::repository::{Repository, copy};
-use crate::ports::Runtime;
 
 /// Delay between two attempts to copy the previous store; doubled each time.
 const MOVE_RETRY: Duration = Duration::from_secs(1);

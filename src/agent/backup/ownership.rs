@@ -6,9 +6,9 @@ use quorate_core::backup::Assignment;
 use quorate_core::id::Uid;
 
 use super::{Backups, access, open};
+use crate::adapters::{Runtime, Variables};
 use crate::fault::Fault;
 use crate::local_backups::listing::{Label, Listing, labels};
-use crate::ports::{Runtime, Variables};
 
 /// A store of a spec.
 pub(super) struct Folders {

@@ -11,9 +11,9 @@ use quorate_link::clock::Clock;
 use quorate_link::transport::Channel;
 
 use super::{Backups, sender};
+use crate::adapters::Runtime;
 use crate::fault::Fault;
 use crate::local_backups::Offer;
-use crate::ports::Runtime;
 
 /// All files are offered again at this interval: an older agent does not report that it has lost some.
 const OFFER_INTERVAL: Duration = Duration::from_mins(5);
@@ -73,7 +73,7 @@ impl<R: Runtime> Backups<R> {
                     self.succeeded(&mut attempts);
                     let (in_vain, now_ms) =
                         (!copied && lacks(&job.borrow()), self.local_backups.0.clock.now_ms());
-                    self.local_backups.read_state(|local| local.offered(site, in_vain, now_ms));
+                    self.local_backups.edit_unpublished(|local| local.offered(site, in_vain, now_ms));
                     if !in_vain {
                         pace.reset();
                     }

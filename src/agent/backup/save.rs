@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use super::Backups;
 use super::file::{FileRequest, NewFile};
+use crate::adapters::Runtime;
 use crate::fault::{Fault, Interrupted};
 use crate::local_backups::repository::listed;
-use crate::ports::Runtime;
 
 /// How often it is checked whether a backup is due.
 const DUE_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ impl<R: Runtime> Backups<R> {
     fn due(&self) -> Option<Box<Round>> {
         let now = Now { ms: self.local_backups.0.clock.now_ms(), unix_s: Clock::unix_seconds() };
         let job = self.local_backups.0.job.borrow().clone();
-        self.local_backups.read_state(|local| local.round(&job, now)).map(Box::new)
+        self.local_backups.edit_unpublished(|local| local.round(&job, now)).map(Box::new)
     }
 
     fn finish(&self, round: &Round, work: Option<Work>, result: Result<Outcome, Interrupted>) {
@@ -70,7 +70,7 @@ impl<R: Runtime> Backups<R> {
             let compared = round.set().filter(|_| round.proves).map(|set| (&*repository, set));
             let Some(reading) = self.reading(slot, &round.leader, compared).await? else { return Ok(None) };
             let now_ms = self.local_backups.0.clock.now_ms();
-            match self.local_backups.read_state(|local| local.plan(round, &reading, now_ms)) {
+            match self.local_backups.edit_unpublished(|local| local.plan(round, &reading, now_ms)) {
                 Plan::Save(work) => return Ok(Some((reading, work))),
                 Plan::Label(diverged) => {
                     tracing::warn!(federation = %self.names.federation, ?diverged, "etcd was compared with its backups");

@@ -11,11 +11,11 @@ use quorate_core::id::{Digest, Uid};
 use quorate_link::clock::Clock;
 
 use super::{Backups, access};
+use crate::adapters::Runtime;
 use crate::fault::Fault;
 use crate::local_backups::listing::{Label, labels};
 use crate::local_backups::repository::earlier;
 use crate::local_backups::{self, Offer, leftovers};
-use crate::ports::Runtime;
 
 /// Time between two surveys: at first, and at most. Backups may be removed or mounted meanwhile.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
@@ -147,7 +147,7 @@ impl<R: Runtime> Backups<R> {
         {
             tracing::warn!(%federation, %fault, "the backups in the store are not labelled as deleted");
         }
-        self.local_backups.read_state(|local| local.labelled = true);
+        self.local_backups.edit_unpublished(|local| local.labelled = true);
         self.local_backups.announce();
     }
 }

@@ -9,8 +9,8 @@ use quorate_core::id::{PeerUrl, Slot, Uid};
 use quorate_link::clock::Clock;
 
 use super::{Federation, Ports};
+use crate::adapters::{Records, Runtime};
 use crate::local_backups::LocalBackups;
-use crate::ports::{Records, Runtime};
 
 pub(super) struct Adapters<'a, T, R> {
     pub(super) ports: &'a Ports<T, R>,

@@ -27,13 +27,13 @@ use quorate_link::clock::Clock;
 use quorate_link::shutdown::Shutdown;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::adapters::{Records, Runtime};
 use crate::adoption::AdoptionFiles;
 use crate::etcd::EtcdPorts;
 use crate::handle::{Handle, Message};
 use crate::local_backups::{EVICTED, LocalBackups};
 use crate::metrics::Metrics;
 use crate::peers::FederationPeers;
-use crate::ports::{Records, Runtime};
 use crate::supervisors::Version;
 use facts::Adapters;
 
@@ -175,9 +175,9 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
         }
         self.work.clear();
-        if self.controller.spares_member() {
+        if self.controller.offers_eviction() {
             // If this fails, the next agent revokes it.
-            let _ = Box::pin(tokio::time::timeout(REVOKE_TIMEOUT, runtime.admit(None))).await;
+            let _ = Box::pin(tokio::time::timeout(REVOKE_TIMEOUT, runtime.permit_eviction(None))).await;
         }
     }
 

@@ -12,11 +12,11 @@ use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
 
 use super::{Federation, Ports, reads};
+use crate::adapters::{Records, Runtime};
 use crate::adoption::{AdoptionFiles, Wanted};
 use crate::fault::Fault;
 use crate::local_backups::LocalBackups;
 use crate::peers::FederationPeers;
-use crate::ports::{Records, Runtime};
 
 /// How long an action for a member may take; stopping an etcd takes up to ten seconds.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -102,8 +102,8 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 }
                 Input::Vouched
             }),
-            Command::Admit(slot) => self.spawn(|io| async move {
-                Input::Admitted(io.runtime.admit(slot.as_ref()).await.map_err(Into::into))
+            Command::PermitEviction(slot) => self.spawn(|io| async move {
+                Input::EvictionPermitted(io.runtime.permit_eviction(slot.as_ref()).await.map_err(Into::into))
             }),
             Command::Renew => self.ports.runtime.renew(),
             Command::Trust(roots) => {
@@ -170,7 +170,7 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 self.ports.runtime.reach(self.controller.other_members());
                 self.ports.runtime.supervisors().listen(!self.controller.is_active());
                 if let Some((local_backups, bytes)) = self.local_backups.as_ref().zip(self.controller.backup_room()) {
-                    local_backups.limit(bytes);
+                    local_backups.set_size_limit(bytes);
                 }
             }
             Command::Note(note) => self.notes.take(&self.names, note),

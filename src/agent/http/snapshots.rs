@@ -16,10 +16,10 @@ use quorate_snapshot::manifest::live;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::adapters::Variables;
 use crate::fault::Fault;
 use crate::handle::Handle;
 use crate::local_backups::pack::final_key;
-use crate::ports::Variables;
 
 /// How long a call waits for a snapshot: an etcd of 8 GiB may need minutes. Most clients give up earlier.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(15);

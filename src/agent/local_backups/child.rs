@@ -6,13 +6,13 @@ use std::process::Stdio;
 use quorate_backup::store::is_meant;
 use tokio::process::Command;
 
+use crate::adapters::Variables;
 use crate::fault::Fault;
-use crate::ports::Variables;
 
 /// The command, without arguments. Its temporary files lie beside the backups, and not on etcd's disk.
-pub(super) fn snapshot(program: &Path, local_backups: &Path) -> Command {
+pub(super) fn snapshot(program: &Path, folder: &Path) -> Command {
     let mut command = Command::new(program);
-    command.arg("snapshot").env("TMPDIR", local_backups).stdin(Stdio::null()).kill_on_drop(true);
+    command.arg("snapshot").env("TMPDIR", folder).stdin(Stdio::null()).kill_on_drop(true);
     command
 }
 

@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 
 use super::listing::Label;
 use super::{LocalBackups, child};
+use crate::adapters::Variables;
 use crate::fault::Fault;
-use crate::ports::Variables;
 
 /// Verifications at the same time, each in a process of 50 MiB: an agent may have a thousand federations.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
@@ -73,7 +73,7 @@ impl LocalBackups {
     async fn list(&self, bound: bool, swept: &mut bool) -> Result<(), Fault> {
         let (repository, begun_ms) = (self.repository()?, self.0.clock.now_ms());
         let listed = repository.list(false).await;
-        self.read_state(|local| local.listed(begun_ms));
+        self.edit_unpublished(|local| local.listed(begun_ms));
         self.found(&repository, listed)?;
         if bound {
             repository.unlabel(|label| matches!(label, Label::Deleted(..))).await?;
@@ -91,7 +91,7 @@ impl LocalBackups {
         loop {
             let (request, now_s) = (job.borrow_and_update().wanted.request, Clock::unix_seconds());
             files.mark_unchanged();
-            let depth = if !self.read_state(|local| local.has_audited(request)) {
+            let depth = if !self.edit_unpublished(|local| local.has_audited(request)) {
                 Depth::Newest
             } else if Schedule::read_all_due(uid, read_all_s, now_s) {
                 Depth::All
@@ -122,7 +122,7 @@ impl LocalBackups {
     /// Verifies each new full snapshot, and then deletes expired files.
     async fn verify_loop(&self, uid: Uid) {
         let (mut files, mut wait) = (self.0.files.subscribe(), Backoff::new(VERIFY_RETRY, VERIFY_RETRY_MAX));
-        let unverified = || self.read_state(|local| local.unverified());
+        let unverified = || self.edit_unpublished(|local| local.unverified());
         loop {
             files.mark_unchanged();
             let Some(set) = unverified() else {
@@ -146,7 +146,7 @@ impl LocalBackups {
         let scanned = self.scan(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;
         match verified {
             Ok(()) if scanned.is_ok() => drop(self.tidy().await),
-            Err(fault) if self.read_state(|local| local.unverified()) == Some(set) => {
+            Err(fault) if self.edit_unpublished(|local| local.unverified()) == Some(set) => {
                 tracing::warn!(%fault, "backups not verified; nothing was deleted");
                 self.edit_state(|local| local.reject(set, fault.to_string()));
             }

@@ -10,8 +10,8 @@ use tokio::fs::{self, File};
 use tokio::process::Command;
 
 use super::child;
+use crate::adapters::Variables;
 use crate::fault::Fault;
-use crate::ports::Variables;
 
 /// The backup of another etcd, with which a new federation starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

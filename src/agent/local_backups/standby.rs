@@ -63,7 +63,7 @@ impl StandbyBackups {
             return leftovers::label_all(&local_backups::folder(&root, federation)).await.map(|_| Vec::new());
         }
         let local_backups = self.local_backups(federation, uid, epoch);
-        local_backups.limit(offer.most);
+        local_backups.set_size_limit(offer.most);
         local_backups.scan(Depth::Modified).await?;
         local_backups.evictions().iter().for_each(|text| tracing::info!(event = super::EVICTED, "{text}"));
         local_backups.lacks(&offer.files, None)

@@ -51,7 +51,7 @@ pub(crate) async fn copy() -> (Entry, Vec<u8>) {
 async fn take(local_backups: &LocalBackups, entry: &Entry, bytes: &[u8]) -> Result<String, String> {
     let parts: Vec<_> = bytes.chunks(1_000).map(|part| Ok(part.to_vec())).collect();
     local_backups
-        .take((UID, Epoch(1)), entry.clone(), stream::iter(parts))
+        .store_copy((UID, Epoch(1)), entry.clone(), stream::iter(parts))
         .await
         .map_err(|fault| fault.to_string())
 }
@@ -233,9 +233,9 @@ async fn no_copy_is_taken_for_which_there_is_no_room() {
     let (entry, bytes) = copy().await;
     let local_backups = local_backups(&folder);
     open(&local_backups, UID).await;
-    local_backups.limit(bytes.len() as u64 - 1);
+    local_backups.set_size_limit(bytes.len() as u64 - 1);
     let text = take(&local_backups, &entry, &bytes).await.unwrap_err();
     assert!(text.contains("raise spec.etcd.quota") && files(&folder) == 0, "{text}");
-    local_backups.limit(bytes.len() as u64 * 2);
+    local_backups.set_size_limit(bytes.len() as u64 * 2);
     take(&local_backups, &entry, &bytes).await.unwrap();
 }

@@ -255,7 +255,7 @@ impl Peer for Service {
         let read = |given: &str, body: &[u8]| document::decode(format::COPY, given, body);
         let (site, key, from, entry) = self.read(Request::from_parts(metadata, extensions, entry), read)?;
         let (local_backups, uid, epoch) = self.local_backups(&site, &key, from).await?;
-        let taken = local_backups.take((uid, epoch), entry, copies::parts(parts)).await;
+        let taken = local_backups.store_copy((uid, epoch), entry, copies::parts(parts)).await;
         let sha256 = taken.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
         self.document(&key, format::COPY, document::encode(&sha256))
     }

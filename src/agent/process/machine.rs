@@ -12,12 +12,12 @@ use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
 use super::{Addresses, ProcessHost};
+use crate::adapters::RootStore;
 use crate::fault::Fault;
 use crate::host::{Host, Site};
 use crate::manifests::Folder;
 use crate::peers::{Mesh, endpoints};
 use crate::platform::Platform;
-use crate::ports::RootStore;
 use crate::registry::Registry;
 use crate::store::StateFolder;
 

@@ -28,10 +28,10 @@ use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
+use crate::adapters::{Runtime, Variables};
 use crate::adoption::external_peers;
 use crate::fault::Fault;
 use crate::metrics::Metrics;
-use crate::ports::{Runtime, Variables};
 use crate::store;
 use crate::supervisors::Supervisors;
 use crate::supervisors::files::{self, ValidityCache};
@@ -302,7 +302,7 @@ impl Runtime for ProcessRuntime {
             .collect()
     }
 
-    async fn admit(&self, slot: Option<&Slot>) -> Result<(), Fault> {
+    async fn permit_eviction(&self, slot: Option<&Slot>) -> Result<(), Fault> {
         match slot.filter(|slot| self.shared.addresses.has_moved(&self.shared.federation, slot)) {
             Some(slot) => self.shared.rebind(slot).await,
             None => Ok(()),

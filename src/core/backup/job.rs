@@ -4,7 +4,7 @@ use super::{Schedule, Wanted};
 use crate::federation::spec::BackupSpec;
 use crate::id::{Digest, Epoch, Index, MemberId, Revision, SiteName, Slot, Term, Uid};
 
-/// The site that makes the backups, and two others.
+/// How many sites have to hold a backup: the one that makes it, and two others. All sites get copies.
 pub(super) const SITES: usize = 3;
 
 /// Whether the standby replicas of the local site keep copies too: only where two other sites cannot.

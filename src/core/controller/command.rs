@@ -92,8 +92,8 @@ pub enum Command {
     Member(Action),
     /// Tells a supervisor how far the agents have seen an incarnation (rule I5): `Vouched`.
     Vouch(Slot, IncarnationId, Mark),
-    /// Permits the host to evict the member of this slot and of no other: `Admitted`.
-    Admit(Option<Slot>),
+    /// Permits the host to evict the member of this slot and of no other: `EvictionPermitted`.
+    PermitEviction(Option<Slot>),
     /// Renews certificates, bundles and objects now.
     Renew,
     /// Sets the roots (PEM) that are trusted for peers in addition: `Trusted`.

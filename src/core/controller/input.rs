@@ -112,8 +112,8 @@ pub enum Input {
     Acted(Result<(), Failure>),
     /// Of `Vouch`.
     Vouched,
-    /// Of `Admit`.
-    Admitted(Result<(), Failure>),
+    /// Of `PermitEviction`.
+    EvictionPermitted(Result<(), Failure>),
     /// Of `Trust`: whether that was a change.
     Trusted(Result<bool, Failure>),
     /// Of `Certify`: how many necessary certificates are missing, and the last error.

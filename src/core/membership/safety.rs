@@ -271,7 +271,7 @@ pub fn i8_only_the_executor(view: &View) -> Verdict {
     Err(Reason::new(code).member(leader).maybe_site(site))
 }
 
-/// I9: whether a learner may be promoted. etcd itself promotes learners that are down or have no data.
+/// I9: whether a learner may be promoted. etcd accepts the promotion of learners that are down or have no data.
 pub fn i9_promotable(p: Proposed<'_>) -> Verdict {
     let StepKind::Change(Promote { member }) = p.kind else {
         return Ok(());

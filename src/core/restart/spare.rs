@@ -17,7 +17,7 @@ const SPREAD_S: u64 = 120;
 
 /// The turn of a voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Turn {
+pub struct EvictionTurn {
     /// Counts the turns.
     pub number: u64,
     /// The voter.
@@ -25,7 +25,7 @@ pub struct Turn {
 }
 
 /// The current turn by the clock; none while the federation can spare no voter, or a voter waits for a restart.
-pub fn turn(view: &View, effective: &EtcdOptions, unix_s: u64) -> Option<Turn> {
+pub fn turn(view: &View, effective: &EtcdOptions, unix_s: u64) -> Option<EvictionTurn> {
     let mut voters: Vec<_> = view.voters().collect();
     // By slot: federations with the same layout are at the same site at the same time.
     voters.sort_unstable_by_key(|m| (&m.slot, m.id));
@@ -37,7 +37,7 @@ pub fn turn(view: &View, effective: &EtcdOptions, unix_s: u64) -> Option<Turn> {
         && outdated(view, effective).is_none();
     let number = (unix_s + voters.first()?.id.0 % SPREAD_S) / TURN_S;
     let place = usize::try_from(number % u64::try_from(voters.len()).ok()?).ok()?;
-    stable.then(|| Turn { number, member: voters[place].id })
+    stable.then(|| EvictionTurn { number, member: voters[place].id })
 }
 
 #[cfg(test)]

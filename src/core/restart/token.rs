@@ -1,4 +1,4 @@
-//! Which running voter may be restarted next: one at a time in the whole federation, under the margin rule
+//! Whether a running voter may be restarted now: one at a time in the whole federation, under the margin rule
 //! (docs/design/rules.md), the leader last and after it has handed leadership over (rule I10).
 //!
 //! The executor grants a token; its holder restarts its member. Tokens are not persisted: a new executor waits for as
@@ -128,7 +128,8 @@ impl Tokens {
         }
         let over = now.saturating_sub(token.granted_at) >= TOKEN_MS;
         let back = match view.member(token.member) {
-            // Back means healthy, and restarted or that the holder let the token expire. A member that its host may still evict is
+            // The member is back when it is healthy, and either it has restarted or the token has expired.
+            // A member that its host may still evict is
             // not back, however long ago that was permitted.
             Some(m) if m.admitted => m.liveness.dead(),
             Some(m) if m.liveness.alive() => {
@@ -147,8 +148,8 @@ impl Tokens {
 
     /// The restart that blocks everything else while its token is valid.
     pub fn running(&self, now: u64) -> Option<Reason> {
-        let is_alive = |token: &&Token| !token.spare && now.saturating_sub(token.granted_at) < TOKEN_MS;
-        let token = self.out.as_ref().filter(is_alive)?;
+        let is_valid = |token: &&Token| !token.spare && now.saturating_sub(token.granted_at) < TOKEN_MS;
+        let token = self.out.as_ref().filter(is_valid)?;
         Some(Reason::new(Code::RestartRunning).member(token.member).maybe_site(token.site.as_ref()))
     }
 
@@ -276,8 +277,8 @@ impl Tokens {
         if rested < view.settle_ms {
             return Err(Reason::new(Code::TooSoon).numbers(rested, view.settle_ms));
         }
-        let now = arithmetic(view);
-        if now.alive < now.quorum + margin {
+        let counts = arithmetic(view);
+        if counts.alive < counts.quorum + margin {
             let missing = view.voters().find(|other| !other.liveness.alive()).map_or_else(
                 || "there are too few voters".to_owned(),
                 |other| {
@@ -286,7 +287,7 @@ impl Tokens {
                 },
             );
             return Err(about(Code::NoSlack)
-                .numbers(now.alive as u64, now.quorum as u64 + 1)
+                .numbers(counts.alive as u64, counts.quorum as u64 + 1)
                 .detail(missing));
         }
         // Each restart without a margin is followed by an election.

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
+use quorate_agent::adapters::Variables;
 use quorate_agent::backup::access::{self, Policy};
 use quorate_agent::fault::Fault;
 use quorate_agent::http::snapshots::StoreAccess;
-use quorate_agent::ports::Variables;
 use quorate_link::clock::Clock;
 use quorate_link::pki::digests;
 

@@ -133,6 +133,6 @@ fn a_permission_that_a_new_agent_cannot_revoke_blocks_other_evictions() {
 #[test]
 fn only_the_agent_whose_member_has_the_turn_has_something_to_revoke() {
     let (play, spare, other) = in_a_turn();
-    let last = |name| play.at(name).agents[0].controller.spares_member();
+    let last = |name| play.at(name).agents[0].controller.offers_eviction();
     assert!(last(spare) && !last(other));
 }

@@ -9,7 +9,7 @@ use crate::federation::member::{EtcdOptions, Incarnation, MemberReport, Process}
 use crate::id::{MemberId, SiteName, Slot};
 use crate::membership::step::Decision;
 use crate::reason::{Code, Reason};
-use crate::restart::spare::{self, Turn};
+use crate::restart::spare::{self, EvictionTurn};
 use crate::restart::token::{self, TokenGrant, TokenRequest, Tokens};
 use crate::restart::{self, Cause, Restart, upgrade};
 
@@ -44,7 +44,7 @@ pub(crate) struct Restarts {
     used: Option<u64>,
     /// Why the local member is not restarted yet.
     pub(crate) refused: Option<Reason>,
-    host: Evictable,
+    evictable: Evictable,
     /// The change of what the host may evict that is in progress.
     changing: Option<Changing>,
     revoke_at: u64,
@@ -57,11 +57,11 @@ enum Evictable {
     #[default]
     Unsure,
     /// Nothing.
-    Bound,
+    Nothing,
     /// The member of this slot until then, local clock.
     Admitted(Slot, u64),
     /// The member of this slot in this turn, while the federation can spare it. Its host has not asked for it yet.
-    Spared(Slot, Turn),
+    Offered(Slot, EvictionTurn),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -79,13 +79,13 @@ impl Restarts {
             && self.changing.is_none()
             && self.refused.is_none()
             && self.unused_until == 0
-            && matches!(self.host, Evictable::Bound | Evictable::Spared(..))
+            && matches!(self.evictable, Evictable::Nothing | Evictable::Offered(..))
     }
 
     /// The permission may have been changed outside quorate: it is revoked once more.
     pub(crate) fn distrust(&mut self) {
-        if matches!(self.host, Evictable::Bound | Evictable::Spared(..)) {
-            self.host = Evictable::Unsure;
+        if matches!(self.evictable, Evictable::Nothing | Evictable::Offered(..)) {
+            self.evictable = Evictable::Unsure;
         }
         if self.changing == Some(Changing::Revokes) {
             self.changing = Some(Changing::RevokesInVain);
@@ -104,7 +104,7 @@ impl Restarts {
 
     /// Whether the host may evict the member of a slot because it has asked for it.
     fn permits_eviction(&self, slot: &Slot) -> bool {
-        matches!(&self.host, Evictable::Admitted(admitted, _) if admitted == slot)
+        matches!(&self.evictable, Evictable::Admitted(admitted, _) if admitted == slot)
     }
 }
 
@@ -135,7 +135,7 @@ enum Purpose {
     /// Its host wants to evict it for a while.
     Leave,
     /// It is its turn to be evicted, should its host want to.
-    Spare(Turn),
+    Spare(EvictionTurn),
 }
 
 /// A request for the token.
@@ -149,18 +149,18 @@ struct PendingToken {
 impl Controller {
     /// Whether the host may evict the member of a slot.
     pub(crate) fn admits(&self, slot: &Slot) -> bool {
-        match &self.restarts.host {
-            Evictable::Bound => false,
+        match &self.restarts.evictable {
+            Evictable::Nothing => false,
             // With turns it is likely that an earlier agent has left a permission.
             Evictable::Unsure => self.facts.autoscaled,
-            Evictable::Admitted(admitted, _) | Evictable::Spared(admitted, _) => admitted == slot,
+            Evictable::Admitted(admitted, _) | Evictable::Offered(admitted, _) => admitted == slot,
         }
     }
 
     /// Whether it is the turn of a local member to be evicted. An agent that stops has to revoke that: nothing would end
     /// the turn if another member failed.
-    pub const fn spares_member(&self) -> bool {
-        matches!(self.restarts.host, Evictable::Spared(..))
+    pub const fn offers_eviction(&self) -> bool {
+        matches!(self.restarts.evictable, Evictable::Offered(..))
     }
 
     /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
@@ -281,14 +281,14 @@ impl Controller {
     }
 
     /// Whose turn it is to be evicted without a request, if an autoscaler needs that and the federation is idle.
-    fn turn_of(&self) -> Option<Turn> {
+    fn turn_of(&self) -> Option<EvictionTurn> {
         let view = self.last.view.as_ref().filter(|_| self.facts.autoscaled && !self.is_active())?;
         spare::turn(view, &self.options()?, self.facts.unix_s)
     }
 
     /// The local member whose turn it is, unless it is leader.
     fn spare(&self) -> Option<Due> {
-        let idle = self.restarts.host == Evictable::Bound && self.now >= self.restarts.spare_at;
+        let idle = self.restarts.evictable == Evictable::Nothing && self.now >= self.restarts.spare_at;
         let turn = self.turn_of().filter(|turn| idle && self.restarts.used != Some(turn.number))?;
         let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
         let own = self.record.incarnations.iter().find(|i| i.member == Some(turn.member) && !leads);
@@ -332,7 +332,7 @@ impl Controller {
                     }
                     Purpose::Spare(turn) => {
                         let slot = due.incarnation.slot;
-                        self.permit_eviction(Evictable::Spared(slot.clone(), turn), slot);
+                        self.permit_eviction(Evictable::Offered(slot.clone(), turn), slot);
                     }
                 }
             }
@@ -357,18 +357,18 @@ impl Controller {
     }
 
     /// Permits the host to evict the member: in its turn, or as long as the token allows a restart to begin.
-    fn permit_eviction(&mut self, host: Evictable, slot: Slot) {
+    fn permit_eviction(&mut self, evictable: Evictable, slot: Slot) {
         // Set before the command, so that other requests are refused meanwhile.
-        self.restarts.host = host;
+        self.restarts.evictable = evictable;
         self.restarts.changing = Some(Changing::Permits);
-        self.commands.push(Command::Admit(Some(slot)));
+        self.commands.push(Command::PermitEviction(Some(slot)));
     }
 
     pub(crate) fn admitted(&mut self, result: Result<(), Failure>) {
         let Some(changing) = self.restarts.changing.take() else { return };
         if let Err(failure) = result {
             if changing == Changing::Permits {
-                self.restarts.host = Evictable::Unsure;
+                self.restarts.evictable = Evictable::Unsure;
                 self.restarts.spare_at = self.now + SPARE_RETRY_MS;
             }
             self.restarts.revoke_at = self.now + REVOKE_RETRY_MS;
@@ -378,12 +378,12 @@ impl Controller {
         match changing {
             Changing::Permits => {
                 self.restarts.refused = None;
-                if let Evictable::Admitted(slot, _) = &self.restarts.host {
+                if let Evictable::Admitted(slot, _) = &self.restarts.evictable {
                     self.event("MayLeave", format!("{slot}: its host may evict the member for a while"));
                 }
             }
-            Changing::Revokes => self.restarts.host = Evictable::Bound,
-            Changing::RevokesInVain => self.restarts.host = Evictable::Unsure,
+            Changing::Revokes => self.restarts.evictable = Evictable::Nothing,
+            Changing::RevokesInVain => self.restarts.evictable = Evictable::Unsure,
         }
     }
 
@@ -391,19 +391,19 @@ impl Controller {
     fn revoke_eviction(&mut self) {
         let (now, reports) = (self.now, &self.facts.reports);
         let runs = |slot: &Slot| reports.iter().any(|r| r.slot == *slot && r.process == Process::Running);
-        let stays = match &self.restarts.host {
-            Evictable::Bound => true,
+        let stays = match &self.restarts.evictable {
+            Evictable::Nothing => true,
             Evictable::Unsure => false,
             Evictable::Admitted(slot, until) if now >= *until && runs(slot) => {
                 self.restarts.unused_until = now + UNUSED_RETRY_MS;
                 false
             }
             Evictable::Admitted(slot, _) => runs(slot),
-            Evictable::Spared(slot, turn) if !runs(slot) => {
+            Evictable::Offered(slot, turn) if !runs(slot) => {
                 self.restarts.used = Some(turn.number);
                 false
             }
-            Evictable::Spared(_, turn) => {
+            Evictable::Offered(_, turn) => {
                 let leads = self.last.view.as_ref().is_some_and(|view| view.leader == Some(turn.member));
                 !leads && self.turn_of() == Some(*turn)
             }
@@ -412,10 +412,10 @@ impl Controller {
             // The runtime knows only the slots that have an address: for others it is repeated.
             let unplaced =
                 !self.at_rest() && self.local_slots().iter().any(|slot| self.facts.address(slot).is_none());
-            let unsure = unplaced && self.restarts.host == Evictable::Unsure;
+            let unsure = unplaced && self.restarts.evictable == Evictable::Unsure;
             self.restarts.revoke_at = if unsure { now + REVOKE_RETRY_MS } else { now };
             self.restarts.changing = Some(if unsure { Changing::RevokesInVain } else { Changing::Revokes });
-            self.commands.push(Command::Admit(None));
+            self.commands.push(Command::PermitEviction(None));
         }
     }
 

@@ -1,6 +1,6 @@
 //! The local members: their starts and stops, addresses, CA roots and high-water marks.
 
-pub(super) mod admission;
+pub(super) mod client_auth;
 pub(super) mod crashes;
 pub(super) mod local;
 mod relocate;

@@ -64,7 +64,7 @@ pub trait Runtime: Send + Sync + 'static {
     }
     /// The local slots whose host wants to evict their member for a while: their node is being drained.
     fn leaving(&self) -> Vec<Slot>;
-    /// The local slots whose members need a new pod. [`Runtime::admit`] replaces it.
+    /// The local slots whose members need a new pod. [`Runtime::permit_eviction`] replaces it.
     fn outdated(&self) -> Vec<Slot> {
         Vec::new()
     }
@@ -85,7 +85,7 @@ pub trait Runtime: Send + Sync + 'static {
         false
     }
     /// Permits the host to evict the member of this slot and of no other; none = of no slot.
-    fn admit(&self, slot: Option<&Slot>) -> impl Future<Output = Result<(), Fault>> + Send;
+    fn permit_eviction(&self, slot: Option<&Slot>) -> impl Future<Output = Result<(), Fault>> + Send;
     /// The addresses at which other sites reach the local members, where the peer URLs are not enough.
     fn endpoints(&self) -> Vec<MemberEndpoint>;
     /// The nodes of the local members, if the site has several.
