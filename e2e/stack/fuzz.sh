@@ -36,7 +36,8 @@ seed untrusted "$untrusted/identity.txt" 5
 flags='-Cpasses=sancov-module -Ccodegen-units=1'
 for option in level=4 inline-8bit-counters pc-table trace-compares; do flags+=" -Cllvm-args=-sanitizer-coverage-$option"; done
 host=$(rustc -vV | sed -n 's/^host: //p')
-export RUSTFLAGS=$flags CARGO_TARGET_DIR=$(cache_dir)/fuzz-target
+CARGO_TARGET_DIR=$(cache_dir)/fuzz-target
+export RUSTFLAGS=$flags CARGO_TARGET_DIR
 for target in snapshot/fuzz:parsers api/fuzz:documents link/fuzz:untrusted; do
   (cd "$root/src/${target%:*}" && cargo build --release --target "$host" >&2)
   "$CARGO_TARGET_DIR/$host/release/${target#*:}" "$work/${target#*:}" -max_total_time=$((seconds / 3)) -rss_limit_mb=2048 -timeout=20 >&2

@@ -28,7 +28,8 @@ case ${1:-} in
       --file 'src/core/intent/*.rs' --file 'src/core/executor/*.rs' --file src/core/ballot.rs --file src/core/identity.rs \
       --file src/core/recovery.rs --file src/core/restart.rs --file 'src/core/restart/*.rs' \
       --file src/core/served.rs --file src/core/trust.rs >"$work/list.json"
-    cargo run --quiet -p quorate-mutants -- "$work/list.json" "$work" "${@:2}"
+    build quorate-mutants
+    "$(target_dir)/debug/quorate-mutants" "$work/list.json" "$work" "${@:2}"
     ;;
   *) die "usage: proof.sh mutants|exhaustive" ;;
 esac

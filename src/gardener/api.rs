@@ -15,7 +15,7 @@ pub(crate) fn resource(kind: &str) -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, VERSION, kind))
 }
 
-/// On the namespace in both seeds: the [`Phase`], and the names of the two in the mesh.
+/// On the namespace in both seeds: the [`Phase`](crate::phase::Phase), and the names of the two in the mesh.
 pub(crate) const MOVE: &str = "quorate.dev/move";
 /// The code of all refusals of a move.
 pub(crate) const REFUSED: &str = "ERR_MOVE";

@@ -1,5 +1,5 @@
 //! CA roots: which ones each agent trusts, which ones each etcd has read, and who signs peer certificates. The phases of
-//! a rotation have a model of their own, in `rotation/tests.rs`; here it only asks for restarts.
+//! a rotation have a model of their own, in `scripts/rotation.rs`; here it only asks for restarts.
 
 use std::sync::Arc;
 

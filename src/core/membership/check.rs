@@ -498,7 +498,7 @@ mod tests {
                 "federation::change",
                 "federation::member",
                 "federation::observed",
-                "federation::view::Wish",
+                "federation::view::Desired",
                 "id::",
                 "step::StepKind",
             ];
