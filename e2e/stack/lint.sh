@@ -36,10 +36,7 @@ check_no_unsafe() {
 
 # The decisions stay free of IO, clocks and randomness: no crate that brings them, at any depth.
 check_pure_core() {
-  local impure='tokio|kube|k8s-openapi|tonic|reqwest|rand|object_store|etcd-client|chrono|jiff|getrandom|mio|hyper'
-  local names
-  names=$(cargo tree --quiet -p quorate-core --all-features --edges normal --prefix none | cut -d ' ' -f 1 | sort -u) || return 1
-  ! grep -xE "$impure" <<<"$names"
+  without quorate-core 'tokio|kube|k8s-openapi|tonic|reqwest|rand|object_store|etcd-client|chrono|jiff|getrandom|mio|hyper'
 }
 
 # without PACKAGE CRATES: fails if a package, built alone, depends on a crate of this pattern at any depth.
