@@ -5,29 +5,27 @@
 //! asked to close it. So these connections go through this proxy, which closes them at a moment without a pending
 //! request: the application reconnects and finds the nearest member.
 
+mod closing;
+
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::federation::member::{MemberReport, Process};
 use quorate_link::clock::Clock;
 use quorate_link::shutdown::Shutdown;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use self::closing::{Step, Traffic};
+
 /// Maximum number of concurrent connections: an API server has some dozens, and a site may have many API servers.
 const MOST: usize = 4_096;
-/// When a connection is closed, counted from an answer of etcd. A request that crosses the close fails, and an
-/// application is least likely to send one right after an answer.
-const AFTER_ANSWER_MS: std::ops::Range<u64> = 3..15;
-/// A connection without requests for this long is closed at any moment.
-const IDLE_MS: u64 = 1_000;
-/// Shorter reads are control frames of HTTP/2 in a TLS record, such as a ping: neither a request nor an answer.
-const CONTENT: usize = 66;
-/// A connection that is never quiet is closed after this time.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an application may take to close its side.
+const LINGER: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const BUFFER: usize = 32 << 10;
 
@@ -66,7 +64,7 @@ pub(crate) async fn serve(
                 }
                 let (release, end) = (release.clone(), end.clone());
                 shutdown.spawn(async move {
-                    if let Err(error) = lead(stream, client, release, end).await {
+                    if let Err(error) = forward(stream, client, release, end).await {
                         tracing::debug!(%source, %error, "the connection of a remote client ended");
                     }
                     drop(place);
@@ -80,31 +78,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// The last request or answer on a connection.
-struct LastActivity {
-    clock: Clock,
-    /// Its time in ms, times two; odd if it was a request.
-    moved: AtomicU64,
-}
-
-impl LastActivity {
-    fn note(&self, request: bool) {
-        self.moved.store(self.clock.now_ms() << 1 | u64::from(request), Ordering::Relaxed);
-    }
-
-    /// Whether the connection may be closed now.
-    fn quiet(&self) -> bool {
-        let moved = self.moved.load(Ordering::Relaxed);
-        moved & 1 == 0 && is_pause(self.clock.now_ms().saturating_sub(moved >> 1))
-    }
-}
-
-/// Whether no request is expected so long after the last answer.
-fn is_pause(age_ms: u64) -> bool {
-    AFTER_ANSWER_MS.contains(&age_ms) || age_ms >= IDLE_MS
-}
-
-async fn lead(
+async fn forward(
     mut application: TcpStream,
     client: SocketAddr,
     mut release: watch::Receiver<u64>,
@@ -115,48 +89,74 @@ async fn lead(
     for stream in [&application, &etcd] {
         stream.set_nodelay(true)?;
     }
-    let last = LastActivity { clock: Clock::start(), moved: AtomicU64::new(1) };
-    let (from_application, to_application) = application.split();
-    let (from_etcd, to_etcd) = etcd.split();
-    let both = async {
-        let requests = carry(from_application, to_etcd, || last.note(true));
-        let answers = carry(from_etcd, to_application, || last.note(false));
-        // Each direction is closed separately, so that data in flight still arrives.
-        futures::future::try_join(requests, answers).await.map(drop)
-    };
-    let ended = async {
+    let released = async {
         tokio::select! {
             () = end.signalled() => {}
             // The sender exists as long as the supervisor.
             _ = release.changed() => {}
         }
-        let clock = Clock::start();
-        while !last.quiet() && clock.elapsed() < RELEASE_TIMEOUT {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
     };
+    let traffic = Mutex::new(Traffic::default());
+    let (mut from_application, to_application) = application.split();
+    let (from_etcd, to_etcd) = etcd.split();
     tokio::select! {
-        done = both => done,
-        () = ended => Ok(()),
+        biased;
+        Err(error) = requests(&mut from_application, to_etcd, &traffic) => return Err(error),
+        done = answers(from_etcd, to_application, &traffic, released) => done?,
     }
+    // Unread bytes would turn the close into a reset, which can discard the last answer.
+    let _ =
+        tokio::time::timeout(LINGER, tokio::io::copy(&mut from_application, &mut tokio::io::sink())).await;
+    Ok(())
 }
 
-async fn carry(
-    mut from: tokio::net::tcp::ReadHalf<'_>,
-    mut to: tokio::net::tcp::WriteHalf<'_>,
-    moved: impl Fn(),
+async fn requests(
+    from: &mut ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    traffic: &Mutex<Traffic>,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER];
-    loop {
-        let length = from.read(&mut buffer).await?;
-        if length == 0 {
-            return to.shutdown().await;
-        }
-        if length >= CONTENT {
-            moved();
-        }
-        to.write_all(buffer.get(..length).unwrap_or_default()).await?;
+    let mut buffer = Vec::with_capacity(BUFFER);
+    while from.read_buf(&mut buffer).await? > 0 {
+        traffic.lock().request(&buffer);
+        to.write_all(&buffer).await?;
+        buffer.clear();
     }
+    to.shutdown().await
+}
+
+/// Forwards until etcd closes the connection, or until a suitable moment after the `release`.
+async fn answers(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    traffic: &Mutex<Traffic>,
+    release: impl Future<Output = ()>,
+) -> io::Result<()> {
+    let (clock, mut release, mut released) = (Clock::start(), std::pin::pin!(release), None);
+    let mut unsent = Vec::with_capacity(BUFFER);
+    loop {
+        let known = unsent.len();
+        tokio::select! {
+            biased;
+            () = &mut release, if released.is_none() => released = Some(clock.now_ms()),
+            read = from.read_buf(&mut unsent) => if !matches!(read, Ok(1..)) { break },
+            () = tokio::time::sleep(POLL_INTERVAL), if released.is_some() => {}
+        }
+        traffic.lock().answer(unsent.get(known..).unwrap_or_default(), clock.now_ms());
+        let step = traffic.lock().step(unsent.len(), released, clock.now_ms());
+        match step {
+            Step::Forward => {
+                to.write_all(&unsent).await?;
+                unsent.clear();
+            }
+            Step::Hold => {}
+            Step::Close => break,
+        }
+    }
+    // Puts the end of the answer and the FIN into one segment.
+    #[cfg(target_os = "linux")]
+    rustix::net::sockopt::set_tcp_cork(to.as_ref(), true)?;
+    to.write_all(&unsent).await?;
+    to.shutdown().await
 }
 
 #[cfg(test)]
@@ -164,6 +164,7 @@ mod tests {
     use quorate_core::federation::layout::default_zone;
     use quorate_core::id::{SiteName, Slot};
 
+    use super::closing::tests::record;
     use super::*;
 
     struct Fixture {
@@ -197,33 +198,40 @@ mod tests {
         let mut application = TcpStream::connect(fixture.address).await.unwrap();
         let (mut etcd, _) = fixture.etcd.accept().await.unwrap();
         let mut text = [0; 100];
-        application.write_all(&[1; 100]).await.unwrap();
+        application.write_all(&record(100)).await.unwrap();
         etcd.read_exact(&mut text).await.unwrap();
         // A control frame of HTTP/2, not an answer.
-        etcd.write_all(&[2; 30]).await.unwrap();
+        etcd.write_all(&record(30)).await.unwrap();
         application.read_exact(&mut text[..30]).await.unwrap();
         fixture.release.send_modify(|count| *count += 1);
         // The request is pending for much longer than the quiet period.
         let early = tokio::time::timeout(Duration::from_millis(150), application.read(&mut text)).await;
         assert!(early.is_err(), "ended without the answer");
-        etcd.write_all(&[3; 100]).await.unwrap();
+        etcd.write_all(&record(100)).await.unwrap();
         application.read_exact(&mut text).await.unwrap();
-        assert_eq!(text, [3; 100]);
+        assert_eq!(text[..], record(100));
         let end = tokio::time::timeout(Duration::from_secs(5), application.read(&mut text)).await;
         assert_eq!(end.unwrap().unwrap(), 0);
         // A later connection stays open.
         let mut next = TcpStream::connect(fixture.address).await.unwrap();
         let (mut etcd, _) = fixture.etcd.accept().await.unwrap();
-        etcd.write_all(&[4; 100]).await.unwrap();
+        etcd.write_all(&record(100)).await.unwrap();
         next.read_exact(&mut text).await.unwrap();
         let stays = tokio::time::timeout(Duration::from_millis(150), next.read(&mut text)).await;
         assert!(stays.is_err());
         assert_eq!(fixture.shutdown.finish(Duration::from_secs(5)).await, 0);
     }
 
-    #[test]
-    fn a_connection_is_not_closed_when_the_next_request_may_be_on_its_way() {
-        assert_eq!([0, 5, 49, 500, 1_000].map(is_pause), [false, true, false, false, true]);
+    #[tokio::test]
+    async fn the_close_arrives_with_the_last_answer() {
+        let fixture = fixture(Process::Running).await;
+        let mut application = TcpStream::connect(fixture.address).await.unwrap();
+        let (mut etcd, _) = fixture.etcd.accept().await.unwrap();
+        fixture.release.send_modify(|count| *count += 1);
+        etcd.write_all(&record(100)).await.unwrap();
+        application.read_exact(&mut [0; 100]).await.unwrap();
+        // This read does not wait: there is no moment in which the application would send its next request.
+        assert_eq!(io::Read::read(&mut application.into_std().unwrap(), &mut [0]).unwrap(), 0);
     }
 
     #[tokio::test]
