@@ -68,28 +68,28 @@ impl PeerRouting {
                 }
             }
             if known != all {
-                known = all;
+                known.clone_from(&all);
                 left = Some(clock.elapsed() + OLD_EXPOSURE_GRACE);
             }
             let addressed = Box::pin(self.publish_addresses(&slots)).await;
-            again |= self.needs_retry("tell", &addressed);
+            again |= self.needs_retry("publish", &addressed);
             if addressed == Ok(true) && left.is_some_and(|until| until <= clock.elapsed()) {
                 again |=
                     self.needs_retry("clear", &Box::pin(self.delete_unused(&slots, known.as_deref())).await);
                 routed.retain(|slot, _| known.as_ref().is_none_or(|known| known.contains(slot)));
                 left = left.filter(|_| again);
             }
-            let all = [self.topology.borrow().published.as_slice(), &remote].concat();
-            for endpoint in remote {
+            let endpoints = [self.topology.borrow().published.as_slice(), &remote].concat();
+            for endpoint in &remote {
                 let known = routed.get(&endpoint.slot);
                 if known.is_some_and(|known| *known >= endpoint.seq) {
                     continue;
                 }
-                let result = Box::pin(self.route_to(&endpoint, &all)).await;
+                let result = Box::pin(self.route_to(endpoint, &endpoints)).await;
                 if result.is_ok() {
-                    routed.insert(endpoint.slot, endpoint.seq);
+                    routed.insert(endpoint.slot.clone(), endpoint.seq);
                 }
-                again |= self.needs_retry("lead", &result);
+                again |= self.needs_retry("route", &result);
             }
             drop(permit);
             let named = self.section.exposure.mode != quorate_api::config::ExposureMode::PodNetwork
@@ -101,8 +101,10 @@ impl PeerRouting {
                     futures::future::pending::<()>().await;
                 }
             };
+            // Not `published`: a host name with rotating addresses would be resolved and published without a pause.
+            let differs = |now: &Topology| now.slots != slots || now.remote != remote || now.all != all;
             tokio::select! {
-                changed = topology.changed() => if changed.is_err() { return },
+                closed = async { topology.wait_for(differs).await.is_err() } => if closed { return },
                 changed = self.renewals.changed() => if changed.is_err() { return },
                 _ = seen.changed() => {}
                 () = pause => {}

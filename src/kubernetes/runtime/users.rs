@@ -31,6 +31,7 @@ impl KubernetesRuntime {
         let (mut renewals, mut secret) = (shared.renewals.subscribe(), shared.written.subscribe());
         // Most of a thousand federations have no users, and need no memory for them.
         let (mut reconciler, mut leaderless) = (None::<Box<Reconciler>>, None::<Clock>);
+        let mut permit = None;
         loop {
             changes.mark_unchanged();
             let (objects, published) = (users.of(federation), Arc::clone(&updates.borrow_and_update()));
@@ -48,9 +49,12 @@ impl KubernetesRuntime {
                     self.publish_users(Published { roots: Some(String::new()), written });
                 }
                 Some(_) if let Some(grace) = grace => pause = grace,
+                // After a start all federations get here at the same moment. What was read is stale after the wait.
+                Some(_) if reconciler.is_none() && permit.is_none() => {
+                    permit = Some(shared.cache.permit().await);
+                    continue;
+                }
                 Some(objects) => {
-                    // After a start all federations get here at the same moment.
-                    let _permit = if reconciler.is_none() { shared.cache.permit().await } else { None };
                     let reconciler = reconciler.get_or_insert_default();
                     let work = async {
                         let situation = Situation {
@@ -88,7 +92,7 @@ impl KubernetesRuntime {
                     pause = Box::pin(work).await;
                 }
             }
-            drop(published);
+            drop((published, permit.take()));
             tokio::select! {
                 next = updates.changed() => if next.is_err() { return },
                 // None of these fails: `self` holds the senders.
