@@ -77,6 +77,19 @@ impl Window {
     }
 }
 
+/// Replaces a macro of cron by its five fields, so that both have the same digest.
+pub(crate) fn expand(window: &mut WindowSpec) {
+    let fields = match window.start.trim().to_lowercase().as_str() {
+        "@yearly" | "@annually" => "0 0 1 1 *",
+        "@monthly" => "0 0 1 * *",
+        "@weekly" => "0 0 * * 0",
+        "@daily" | "@midnight" => "0 0 * * *",
+        "@hourly" => "0 * * * *",
+        _ => return,
+    };
+    fields.clone_into(&mut window.start);
+}
+
 /// The mistakes in the windows of a spec.
 pub fn errors(windows: &[WindowSpec]) -> impl Iterator<Item = SpecError> {
     windows.iter().enumerate().filter_map(|(i, window)| {
@@ -151,7 +164,7 @@ mod tests {
         for (window, field, words) in [
             (window("0 0 2 * * sat", 4, None), "start", "\"0 2 * * sat\""),
             (window("CRON_TZ=UTC 0 2 * * sat", 4, None), "start", "use timeZone"),
-            (window("@daily", 4, None), "start", "five fields"),
+            (window("@every 1h", 4, None), "start", "five fields"),
             (window("0 25 * * *", 4, None), "start", "cannot be read"),
             (window("0 2 30 2 *", 4, None), "start", "never occurs"),
             (window("0 2 * * *", 0, None), "hours", "between 1 and 168"),

@@ -1,11 +1,15 @@
 //! Checks a YAML value against a JSON schema that this crate generates: unknown fields, shapes and required fields. It
 //! reports all mistakes at once and with their lines; serde alone would stop at the first one.
 
+use quorate_core::federation::quantity;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value};
 
 use crate::problem::{Problem, below, nearest};
 use crate::yaml::{Entry, Kind, Node};
+
+/// The pattern of a field that takes a number of bytes or a size.
+pub(crate) const BYTES: &str = "^[0-9]+([.][0-9]+)?([KMGT]i|[kMGT]|[eE][0-9]+)?$";
 
 /// The schema of a type in the plain form that [`walk`] reads: no references, nullable instead of a list of types.
 pub(crate) fn of<T: schemars::JsonSchema>() -> Value {
@@ -37,6 +41,9 @@ pub(crate) fn walk(node: &Node, schema: &Value, path: &str, problems: &mut Vec<P
     if schema.get("x-kubernetes-int-or-string").is_some() {
         return match &node.kind {
             Kind::Null => None,
+            _ if schema["pattern"] == BYTES => {
+                quantity::bytes(&node.json()).map_or_else(wrong, |bytes| Some(bytes.into()))
+            }
             Kind::Scalar(Value::String(_)) => Some(node.json()),
             // An API server accepts no other number without quotes.
             Kind::Scalar(Value::Number(number)) if !number.is_f64() => Some(node.json()),

@@ -3,7 +3,7 @@
 pub(crate) mod image;
 mod resize;
 pub(crate) mod version_check;
-pub mod volume;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -99,7 +99,15 @@ impl Described {
         let initial =
             object.annotations().get(names::INITIAL).filter(|_| at("/spec/restore").is_null()).cloned();
         let peer_ca = at("/spec/adopt/peerCA").as_str().map(str::to_owned);
-        Self { owner, version: version.map(str::to_owned), workloads, backup, client_tls, initial, peer_ca }
+        Self {
+            owner,
+            version: version.map(crd::plain_version),
+            workloads,
+            backup,
+            client_tls,
+            initial,
+            peer_ca,
+        }
     }
 
     /// Whether the object exists and can be read.

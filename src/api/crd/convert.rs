@@ -105,11 +105,11 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         kubernetes: _,
         exception,
     } = spec;
-    let spec = Spec {
+    let mut spec = Spec {
         members: *members,
         clusters: clusters.iter().enumerate().filter_map(|(i, c)| cluster(i, c, &mut errors)).collect(),
         survive: *survive,
-        version: version.clone(),
+        version: version.as_deref().map(plain_version),
         update: update.clone(),
         maintenance: maintenance.clone(),
         hibernate: *hibernate,
@@ -127,8 +127,17 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         restore: restore.as_ref().and_then(|section| restore_of(section, &mut errors)),
         exception: exception.as_ref().and_then(|section| exception_of(section, &mut errors)),
     };
+    spec.maintenance
+        .iter_mut()
+        .flat_map(|section| section.windows.iter_mut().flatten())
+        .for_each(calendar::expand);
     errors.0.extend(calendar::errors(spec.windows()));
     if errors.0.is_empty() { Ok(spec) } else { Err(errors.0) }
+}
+
+/// A version of etcd without the `v` that its releases and images have.
+pub fn plain_version(version: &str) -> String {
+    version.strip_prefix('v').unwrap_or(version).to_owned()
 }
 
 /// The settings of members on Kubernetes. They may differ between the sites.

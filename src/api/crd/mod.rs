@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::workload::Workload;
 
-pub use convert::{from_cr, spec_from_cr, workloads};
+pub use convert::{from_cr, plain_version, spec_from_cr, workloads};
 pub use snapshot::{EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus};
 pub use status::{ClientTlsStatus, FederatedEtcdStatus, Summary};
 
@@ -77,8 +77,8 @@ pub struct FederatedEtcdSpec {
     /// The failure that must not stop writes. Absent: the best that the number of clusters and zones allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survive: Option<Survive>,
-    /// Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6. If it is changed,
-    /// members are restarted with it, one at a time.
+    /// Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`, `"v3.6.16"`), in quotes. Absent: 3.6. If it
+    /// is changed, members are restarted with it, one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = rules::version()))]
     pub version: Option<String>,

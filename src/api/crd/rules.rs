@@ -121,7 +121,7 @@ pub(super) fn peer_ca() -> Value {
 /// etcd's version.
 pub(super) fn version() -> Value {
     json!([rule(
-        "self.matches('^3[.][567]([.][0-9]+)?$')",
+        "self.matches('^v?3[.][567]([.][0-9]+)?$')",
         "'\"' + self + '\" must be a minor or an exact version of 3.5, 3.6, 3.7'",
     )])
 }
@@ -136,7 +136,7 @@ pub(super) fn timers() -> Value {
     }])
 }
 
-/// Additional flags of etcd.
+/// The quota, and additional flags of etcd.
 pub(super) fn of_etcd(section: &mut Schema) {
     let names: Vec<String> =
         quorate_core::federation::flags::names().map(|name| format!("'{name}'")).collect();
@@ -145,6 +145,12 @@ pub(super) fn of_etcd(section: &mut Schema) {
         "message": "holds a flag that quorate sets itself, or that not every version of etcd has",
     }]);
     attach(section, "flags", rules);
+    if let Some(quota) = section.pointer_mut("/properties/quotaBytes") {
+        *quota = json!({
+            "description": quota["description"], "nullable": true, "x-kubernetes-int-or-string": true,
+            "minimum": 0, "pattern": crate::schema::BYTES,
+        });
+    }
 }
 
 /// The override.

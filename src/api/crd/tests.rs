@@ -115,7 +115,10 @@ fn the_status_of_core_fits_the_schema() {
 
 /// Every schema node has a type; anyOf and oneOf would not be structural.
 fn check(schema: &Value, path: &str) {
-    assert!(schema.get("type").is_some(), "{path} has no type: {schema}");
+    assert!(
+        schema.get("type").is_some() || schema["x-kubernetes-int-or-string"] == true,
+        "{path} has no type: {schema}"
+    );
     for key in ["anyOf", "oneOf", "allOf", "not"] {
         assert!(schema.get(key).is_none(), "{path} has {key}");
     }

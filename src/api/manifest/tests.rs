@@ -79,3 +79,30 @@ fn a_pause_is_no_part_of_what_sites_agree_on() {
     assert!(paused.paused && !before.paused);
     assert_eq!(paused.digest, before.digest);
 }
+
+#[test]
+fn a_value_has_one_digest_however_it_is_written() {
+    let digest = |field: &str, value: &str| {
+        let line = field.replace("VALUE", value);
+        let text = format!(
+            "apiVersion: {API_VERSION}\nkind: {KIND}\nmetadata: {{name: a}}\nspec:\n  clusters: [{{name: east}}]\n  {line}\n"
+        );
+        parse(&text).map(|manifests| manifests[0].digest)
+    };
+    let (quota, window) =
+        ("etcd: {quotaBytes: VALUE}", "maintenance: {windows: [{start: 'VALUE', hours: 2}]}");
+    for (field, plain, same, wrong) in [
+        ("version: VALUE", "3.6.16", "v3.6.16", "vv3.6.16"),
+        ("version: VALUE", "'3.6'", "v3.6", "v3.4"),
+        (quota, "8589934592", "8Gi", "8GB"),
+        (quota, "1610612736", "1.5Gi", "1.5"),
+        (quota, "500000000", "500M", "500m"),
+        (quota, "2000000000", "'2000000000'", "-1"),
+        (quota, "8000000000", "'8e9'", "9Ei"),
+        (window, "0 0 * * 0", "@weekly", "@reboot"),
+        (window, "0 0 * * *", "@Daily", "daily"),
+    ] {
+        assert_eq!(digest(field, same).unwrap(), digest(field, plain).unwrap(), "{same}");
+        assert_eq!(digest(field, wrong).unwrap_err().problems[0].line, Some(6), "{wrong}");
+    }
+}

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use quorate_api::crd::plain_version;
 use quorate_core::condition::PlanLine;
 use quorate_core::federation::layout;
 use quorate_core::federation::view::{Desired, View};
@@ -42,7 +43,7 @@ pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: String,
     /// The version to check: a minor or an exact version
-    #[arg(long, value_name = "VERSION", value_parser = |text: &str| layout::supported(text).map(|()| text.to_owned()))]
+    #[arg(long, value_name = "VERSION", value_parser = |text: &str| layout::supported(&plain_version(text)).map(|()| plain_version(text)))]
     check: String,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]

@@ -10,6 +10,7 @@ pub mod hibernation;
 pub mod layout;
 pub mod member;
 pub mod observed;
+pub mod quantity;
 pub mod seating;
 pub mod spec;
 pub mod status;

@@ -146,7 +146,7 @@ pub enum Defragmentation {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct WindowSpec {
-    /// When it opens, in the five fields of a CronJob: `0 2 * * sat`.
+    /// When it opens, in the five fields of a CronJob: `0 2 * * sat`; or a macro such as `@weekly`.
     #[schemars(length(max = 128))]
     pub start: String,
     /// How long it stays open.
@@ -163,8 +163,12 @@ pub struct WindowSpec {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct EtcdSettings {
-    /// Maximum size of the database in bytes. Absent: 2 GiB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Maximum size of the database: a number of bytes, or a size such as `8Gi`. Absent: 2 GiB.
+    #[serde(
+        default,
+        deserialize_with = "super::quantity::optional_bytes",
+        skip_serializing_if = "Option::is_none"
+    )]
     #[schemars(extend("format" = "int64"))]
     pub quota_bytes: Option<u64>,
     /// Heartbeat interval in milliseconds. Absent: 100 to 500, depending on the measured round-trip times.

@@ -9,11 +9,11 @@ use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
 use quorate_agent::fault::Fault;
 use quorate_api::workload::Resources;
+use quorate_core::federation::quantity::amount;
 use quorate_core::id::FederationKey;
 use serde_json::json;
 
 use super::MemberObjects;
-use super::volume::amount;
 use crate::client::refusal;
 use crate::{names, objects};
 

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Patch, PatchParams};
 use quorate_agent::fault::Fault;
+use quorate_core::federation::quantity::amount;
 use quorate_core::id::FederationKey;
 use quorate_link::causes::chain;
 use serde_json::json;
@@ -10,22 +11,6 @@ use serde_json::json;
 use super::MemberObjects;
 use crate::names;
 use crate::objects::set::{STORAGE, requested};
-
-/// A quantity as a number: an integer or a decimal, then `k`, `Ki`, … or an exponent.
-pub fn amount(quantity: &str) -> Option<f64> {
-    let end =
-        quantity.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(quantity.len());
-    let (number, unit) = quantity.split_at(end);
-    let power = |units: &str, unit: char| units.find(unit).and_then(|n| i32::try_from(n + 1).ok());
-    let factor = match unit.as_bytes() {
-        [] => 1.0,
-        [b'm'] => 1e-3,
-        [unit] => 1_000_f64.powi(power("kMGTPE", char::from(*unit))?),
-        [unit, b'i'] => 1_024_f64.powi(power("KMGTPE", char::from(*unit))?),
-        _ => 10_f64.powi(unit.strip_prefix(['e', 'E'])?.parse().ok()?),
-    };
-    Some(number.parse::<f64>().ok()? * factor)
-}
 
 /// Whether a claim has to grow. One with an unreadable size stays unchanged, and none ever shrinks.
 fn grows(now: &str, wanted: &str) -> bool {
