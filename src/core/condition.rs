@@ -41,6 +41,9 @@ pub enum ConditionType {
     DivergentData,
     EpochConflict,
     SlowFailover,
+    /// This one and the next are only in objects of Kubernetes ([`crate::convergence`]).
+    Reconciling,
+    Stalled,
 }
 
 impl ConditionType {
@@ -61,7 +64,9 @@ impl ConditionType {
             | Self::Frozen
             | Self::DivergentData
             | Self::EpochConflict
-            | Self::SlowFailover => ConditionStatus::False,
+            | Self::SlowFailover
+            | Self::Reconciling
+            | Self::Stalled => ConditionStatus::False,
         }
     }
 }

@@ -366,6 +366,7 @@ fn conditions(status: &Status) -> Vec<Finding> {
             // Checked in more detail below.
             | T::SpecAgreed | T::PeersReachable | T::AllMembersUpdated
             // Derived from the others.
+            | T::Reconciling | T::Stalled
             | T::Ready | T::Progressing => return None,
         };
         (*status == bad).then(|| {

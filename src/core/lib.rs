@@ -12,7 +12,7 @@
 //! | [`backup`] | when a backup is due, and what the existing ones prove |
 //! | [`rotation`], [`trust`], [`isolation`], [`users`] | which CA roots and users an etcd accepts |
 //! | [`deletion`], [`lease`] | when members are stopped, and which replica of an agent is active |
-//! | [`condition`], [`reason`], [`remedy`] | what the status reports |
+//! | [`condition`], [`convergence`], [`reason`], [`remedy`] | what the status reports |
 
 pub mod adopt;
 pub mod backup;
@@ -21,6 +21,7 @@ pub mod compaction;
 pub mod comparison;
 pub mod condition;
 pub mod controller;
+pub mod convergence;
 pub mod deletion;
 pub mod doctor;
 pub mod executor;

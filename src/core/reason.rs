@@ -281,6 +281,9 @@ codes! {
     /// Reachable agents hold different specs.
     SpecDrift, Some(Rule::I13), "site {site} holds a spec that differs from the others",
         "apply the same file in every cluster";
+    /// The agent cannot use the FederatedEtcd, although the API server has accepted it.
+    SpecRejected, None, "site {site} has rejected the FederatedEtcd: {place}",
+        "correct it in every cluster; nothing was changed";
     /// A site of the effective spec has no FederatedEtcd of this name.
     SpecAbsent, Some(Rule::I13), "site {site} holds no FederatedEtcd of this name",
         "apply the same file there; an empty, missing or unmounted manifest folder is never a deletion";

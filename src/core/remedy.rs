@@ -385,6 +385,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::AdoptOtherCluster | C::AdoptEndpointMissing | C::AdoptUnfinished => vec![correct("spec.adopt")],
         C::StoreForbidden => vec![correct("spec.backup")],
         C::RootsUnconstrained => vec![case.at_site(Remedy::command("quorate certs isolate"))],
+        C::SpecRejected => vec![correct("spec")],
         C::AdoptNameClash => vec![correct("metadata.name")],
         C::SingleVoterNotAllowed => vec![Remedy::edit(Edit::Set, "spec.allowSingleVoter").value(true)],
         C::DomainBound | C::TooFar | C::SlowFailover | C::SurvivorLeftOut | C::BackupMissing => {

@@ -130,6 +130,8 @@ pub(crate) fn of_etcd(
     let replicas = etcd.data["spec"]["replicas"].as_u64().unwrap_or_default();
     let federation = federation.and_then(|object| object.clone().try_parse::<FederatedEtcd>().ok());
     let status = federation.as_ref().and_then(|federation| federation.status.as_ref());
+    let status =
+        status.filter(|status| status.observed_generation != Some(crd::FederatedEtcdStatus::UNOBSERVED));
     let sleeps = status.is_none_or(|status| status.federation.hibernated.is_some());
     let counts = status.filter(|_| !sleeps).map(|status| &status.federation.arithmetic);
     let (voters, alive) = counts.map_or((0, 0), |counts| (counts.voters, counts.alive));

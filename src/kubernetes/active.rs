@@ -116,6 +116,7 @@ impl Active {
         let spec_watcher = spec_watcher::SpecWatcher::new(
             client,
             member_objects,
+            self.cache.clone(),
             Arc::clone(&registry),
             here,
             policies,

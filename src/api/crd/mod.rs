@@ -2,7 +2,7 @@
 //! `kubectl explain` shows. Sections without names or ids are those of `core`; the others hold text here, so that
 //! [`from_cr`] can report all their mistakes at once.
 //!
-//! The schema has no defaults: the digest of a spec is taken before defaulting, and defaults live in `quorate-core`
+//! The spec has no defaults: the digest of a spec is taken before defaulting, and defaults live in `quorate-core`
 //! (docs/design/agreement.md). The CEL rules check what CEL can express, with the messages of `core`; `core` repeats
 //! these checks for manifest files.
 
@@ -13,7 +13,7 @@ mod status;
 pub mod user;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray,
+    CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 use kube::{CustomResource, CustomResourceExt as _};
 use quorate_core::federation::spec::{
@@ -242,7 +242,12 @@ pub struct OverrideSection {
 
 /// The definition of `FederatedEtcd` as it is installed.
 pub fn definition() -> CustomResourceDefinition {
-    installed(FederatedEtcd::crd(), &rules::object())
+    // With all fields that a status always has: programs read it with types that require them.
+    let new = FederatedEtcdStatus {
+        observed_generation: Some(FederatedEtcdStatus::UNOBSERVED),
+        ..FederatedEtcdStatus::default()
+    };
+    with_first_status(installed(FederatedEtcd::crd(), &rules::object()), &new)
 }
 
 /// The definition of `EtcdSnapshot`.
@@ -252,7 +257,21 @@ pub fn snapshot_definition() -> CustomResourceDefinition {
 
 /// The definition of `EtcdUser`.
 pub fn user_definition() -> CustomResourceDefinition {
-    installed(user::EtcdUser::crd(), &serde_json::Value::Null)
+    let new = serde_json::json!({"observedGeneration": FederatedEtcdStatus::UNOBSERVED});
+    with_first_status(installed(user::EtcdUser::crd(), &serde_json::Value::Null), &new)
+}
+
+/// Sets the status that an object has until an agent writes one.
+fn with_first_status(mut crd: CustomResourceDefinition, first: &impl Serialize) -> CustomResourceDefinition {
+    let schemas = crd
+        .spec
+        .versions
+        .iter_mut()
+        .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut());
+    for status in schemas.filter_map(|schema| schema.properties.as_mut()?.get_mut("status")) {
+        status.default = serde_json::to_value(first).ok().map(JSON);
+    }
+    crd
 }
 
 fn installed(mut crd: CustomResourceDefinition, rules: &serde_json::Value) -> CustomResourceDefinition {

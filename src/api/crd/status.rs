@@ -11,7 +11,7 @@ use crate::workload::ProvidedTls;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FederatedEtcdStatus {
-    /// The generation of the object that this status belongs to.
+    /// The generation of the object that this status belongs to; -1 until an agent has read the object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// What the printer columns show.
@@ -61,17 +61,19 @@ pub struct Summary {
 }
 
 impl FederatedEtcdStatus {
+    /// The `observedGeneration` of a new object. Without one, tools would take the object for finished.
+    pub const UNOBSERVED: i64 = -1;
+
     /// The status for one generation of the object. Conditions whose status has not changed keep their time from
     /// `previous`; the others get `now` (RFC 3339).
-    pub fn new(status: &Status, generation: Option<i64>, previous: Option<&Self>, now: &str) -> Self {
+    pub fn new(mut federation: Status, generation: Option<i64>, previous: Option<&Self>, now: &str) -> Self {
         let old = previous.map(|previous| previous.federation.conditions.as_slice()).unwrap_or_default();
-        let mut federation = status.clone();
         for new in &mut federation.conditions {
             let same = old.iter().find(|old| (old.kind, old.status) == (new.kind, new.status));
             let since = same.and_then(|old| old.last_transition_time.as_deref()).unwrap_or(now);
             (new.observed_generation, new.last_transition_time) = (generation, Some(since.to_owned()));
         }
-        let Status { sites, arithmetic, members, .. } = status;
+        let Status { sites, arithmetic, members, .. } = &federation;
         let summary = Summary {
             clusters: sites.iter().map(|site| site.name.as_str()).collect::<Vec<_>>().join(","),
             voters: format!("{}/{}", arithmetic.alive, arithmetic.voters),

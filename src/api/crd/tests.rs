@@ -93,7 +93,7 @@ fn a_spec_comes_through_unchanged() {
 fn the_status_of_core_fits_the_schema() {
     let status: Status = serde_json::from_str(include_str!("../testdata/status.json")).unwrap();
     let now = "2026-11-30T12:00:00Z";
-    let mut ours = FederatedEtcdStatus::new(&status, Some(4), None, now);
+    let mut ours = FederatedEtcdStatus::new(status.clone(), Some(4), None, now);
     let json = serde_json::to_value(&ours).unwrap();
     let node = &crate::yaml::documents(&json.to_string()).unwrap()[0];
     let mut problems: Vec<Problem> = Vec::new();
@@ -106,7 +106,7 @@ fn the_status_of_core_fits_the_schema() {
 
     // Times of conditions change only with their status.
     ours.federation.conditions[0].status = ConditionStatus::Unknown;
-    let later = FederatedEtcdStatus::new(&status, Some(4), Some(&ours), "2027-01-01T00:00:00Z");
+    let later = FederatedEtcdStatus::new(status, Some(4), Some(&ours), "2027-01-01T00:00:00Z");
     let times: Vec<_> =
         later.federation.conditions.iter().map(|c| c.last_transition_time.as_deref().unwrap()).collect();
     assert_eq!(times[0], "2027-01-01T00:00:00Z");
@@ -135,7 +135,10 @@ fn check(schema: &Value, path: &str) {
 fn the_definition_is_structural() {
     let text = yaml(&definition());
     assert!(!text.contains("$ref"), "{text}");
-    assert!(!text.contains("default:"), "the digest is taken before defaulting");
+    assert_eq!(text.matches("default:").count(), 1, "the digest is taken before defaulting");
+    let new: FederatedEtcdStatus =
+        serde_json::from_value(schema(&definition(), "status")["default"].take()).unwrap();
+    assert_eq!(new.observed_generation, Some(-1));
     let json = serde_json::to_value(definition()).unwrap();
     assert_eq!(json["metadata"]["name"], "federatedetcds.quorate.dev");
     assert_eq!(json["spec"]["names"]["shortNames"], json!(["fetcd"]));

@@ -264,6 +264,7 @@ impl Code {
                 "nothing is acknowledged or started whose state could not be written first; the write is retried every few \
                  seconds, and other federations of this agent keep running where possible"
             }
+            Self::SpecRejected => "the last valid spec stays effective, and its members keep running",
             Self::NamespaceTerminating => {
                 "the members of the other sites keep running and keep this one listed; once namespace and FederatedEtcd are \
                  back, the agent creates all objects again and replaces the member by one with a new id"
@@ -443,6 +444,7 @@ impl Code {
             | Self::SpecDeleted
             | Self::DeletionWaits
             | Self::NamespaceTerminating
+            | Self::SpecRejected
             | Self::Paused
             | Self::Deleted
             | Self::NameTaken

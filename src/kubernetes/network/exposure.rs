@@ -74,16 +74,19 @@ pub(crate) fn hosts(seen: &AddressSources<'_>) -> Vec<(String, u16)> {
 /// Whether applications of other sites may use a pod. It needs a port for them, which pods of earlier versions lack,
 /// has to be ready as for a Service, and must not be about to stop.
 pub(crate) fn serves(pod: &Pod) -> bool {
-    let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let ready =
-        conditions.into_iter().any(|condition| condition.type_ == READY && condition.status == "True");
     let mut ports = pod
         .spec
         .iter()
         .flat_map(|spec| &spec.containers)
         .flat_map(|container| container.ports.iter().flatten());
     let has_remote_port = ports.any(|port| port.container_port == i32::from(Port::Client.in_pod()));
-    has_remote_port && ready && !leaves(pod) && pod.metadata.deletion_timestamp.is_none()
+    has_remote_port && is_ready(pod) && !leaves(pod) && pod.metadata.deletion_timestamp.is_none()
+}
+
+/// Whether Services lead to a pod.
+pub(crate) fn is_ready(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == READY && condition.status == "True")
 }
 
 /// Whether clients are routed away from a pod because its member is about to be removed.

@@ -35,13 +35,19 @@ impl Events {
 }
 
 /// The events for conditions that differ from `before`. A changed message alone is no change. An object without a
-/// status gets no events, since all its conditions are new.
+/// status gets an event only if it is stalled, since all its conditions are new.
 pub(crate) fn changes(before: &[Condition], now: &[Condition]) -> Vec<Event> {
     let changed = |condition: &&Condition| {
         let old = before.iter().find(|old| old.kind == condition.kind);
-        // `Ready` is derived from the others.
-        condition.kind != ConditionType::Ready
-            && old.is_some_and(|old| old.status != condition.status || old.reason != condition.reason)
+        // These are derived from the others.
+        if matches!(condition.kind, ConditionType::Ready | ConditionType::Reconciling) {
+            return false;
+        }
+        let stalled = condition.kind == ConditionType::Stalled && condition.status == ConditionStatus::True;
+        old.map_or(stalled, |old| {
+            let again = stalled && old.observed_generation != condition.observed_generation;
+            again || old.status != condition.status || old.reason != condition.reason
+        })
     };
     now.iter().filter(changed).map(event).collect()
 }

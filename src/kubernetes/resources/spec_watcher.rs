@@ -15,6 +15,7 @@ use quorate_api::config::Kubernetes;
 use quorate_api::crd;
 use quorate_api::manifest::{self, Manifest};
 use quorate_core::id::{FederationKey, ObjectName, SiteName, ZoneName};
+use quorate_core::reason::{Code, Reason};
 use quorate_link::causes::chain;
 use quorate_link::repeats::Failing;
 use quorate_link::shutdown::Shutdown;
@@ -22,10 +23,11 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 
 use super::events::Events;
-use super::status::{self, finalizer};
+use super::status::{Observed, Request, StatusWriter, finalizer};
 use crate::client::resource;
 use crate::members::{MemberObjects, orphans};
 use crate::names;
+use crate::watch::cache::ClusterCache;
 use crate::watch::index::PAGE;
 use crate::watch::{Namespaces, events_of};
 
@@ -37,6 +39,7 @@ const RECONCILE_RETRY: Duration = Duration::from_secs(1);
 pub(crate) struct SpecWatcher {
     pub(crate) client: Client,
     member_objects: MemberObjects,
+    cache: ClusterCache,
     registry: Arc<Registry>,
     here: (SiteName, Vec<ZoneName>),
     /// Whether NetworkPolicies are enabled for members.
@@ -50,8 +53,8 @@ pub(crate) struct SpecWatcher {
 #[derive(Default)]
 struct Watched {
     manifests: BTreeMap<FederationKey, Arc<Manifest>>,
-    problems: BTreeMap<FederationKey, String>,
-    reporting: BTreeMap<FederationKey, watch::Sender<Option<String>>>,
+    problems: BTreeMap<FederationKey, (String, Observed)>,
+    reporting: BTreeMap<FederationKey, watch::Sender<Observed>>,
     /// The last value of the annotation that requests a full reconcile.
     asked: BTreeMap<FederationKey, Option<String>>,
     listed: Namespaces,
@@ -118,6 +121,10 @@ fn declaration(object: &DynamicObject) -> Declaration {
     }
 }
 
+fn observed(object: &DynamicObject, request: Request) -> Observed {
+    Observed { uid: object.uid(), generation: object.metadata.generation, request }
+}
+
 pub(crate) fn key(object: &DynamicObject) -> Option<FederationKey> {
     let namespace = ObjectName::new(&object.namespace()?).ok()?;
     Some(FederationKey { namespace, name: ObjectName::new(&object.name_any()).ok()? })
@@ -127,13 +134,24 @@ impl SpecWatcher {
     pub(crate) fn new(
         client: Client,
         member_objects: MemberObjects,
+        cache: ClusterCache,
         registry: Arc<Registry>,
         here: (SiteName, Vec<ZoneName>),
         policies: bool,
         shutdown: Shutdown,
     ) -> Self {
         let events = Events::new(client.clone());
-        Self { client, member_objects, registry, here, policies, shutdown, events, known: Arc::default() }
+        Self {
+            client,
+            member_objects,
+            cache,
+            registry,
+            here,
+            policies,
+            shutdown,
+            events,
+            known: Arc::default(),
+        }
     }
 
     /// Watches the namespaces of the configuration until dropped.
@@ -194,19 +212,21 @@ impl SpecWatcher {
         match declaration(object) {
             Declaration::Present(manifest) => match misfit(&self.here, &manifest) {
                 None => self.apply_declaration(object, &key, *manifest).await,
-                Some(problem) => self.reject(&key, problem).await,
+                Some(problem) => self.reject(object, &key, problem).await,
             },
-            Declaration::Wrong(problem) => self.reject(&key, problem).await,
+            Declaration::Wrong(problem) => self.reject(object, &key, problem).await,
             Declaration::Go { orphan: true } => {
                 tracing::warn!(federation = %key, "deleting the FederatedEtcd without its members, as annotated");
                 match self.member_objects.disown(&key, self.policies).await {
                     Ok(()) => self.hold(object, false).await,
                     // The object and its members stay; the next change of the object or its annotations tries again.
-                    Err(error) => self.reject(&key, format!("cannot release its members: {error}")).await,
+                    Err(error) => {
+                        self.reject(object, &key, format!("cannot release its members: {error}")).await
+                    }
                 }
             }
             Declaration::Go { orphan: false } => {
-                self.report(&key, object).await;
+                self.report(&key, observed(object, Request::Deletion)).await;
                 self.registry.deleted(&key).await;
                 let gone = self.registry.published(&key).is_none_or(|published| published.gone);
                 if gone {
@@ -217,41 +237,59 @@ impl SpecWatcher {
     }
 
     async fn apply_declaration(&self, object: &DynamicObject, key: &FederationKey, manifest: Manifest) {
-        let manifest = Arc::new(manifest);
-        let placed_again = {
+        let (observed, manifest) = (observed(object, Request::Spec(manifest.digest)), Arc::new(manifest));
+        let reconciles = {
             let mut known = self.known.lock().await;
-            known.problems.remove(key);
+            // It may have been rejected from its creation on, and then owns nothing yet.
+            let corrected = known.problems.remove(key).is_some();
             self.report_problems(&known);
             // An object that replaced another one while the watch was interrupted is new, even with the same content.
-            let same = known.reporting.get(key).is_some_and(|last| *last.borrow() == object.uid());
-            if same && known.manifests.get(key) == Some(&manifest) {
+            let same = known.reporting.get(key).is_some_and(|last| last.borrow().uid == observed.uid);
+            if same && !corrected && known.manifests.get(key) == Some(&manifest) {
+                drop(known);
+                self.report(key, observed).await;
                 return;
             }
             let before = known.manifests.insert(key.clone(), Arc::clone(&manifest));
-            before.is_some_and(|before| before.workloads != manifest.workloads)
+            corrected || before.is_some_and(|before| before.workloads != manifest.workloads)
         };
         tracing::info!(federation = %key, digest = %manifest.digest.short(), "FederatedEtcd read");
         // The finalizer comes first: once members run, the object must not disappear without the agent.
         self.hold(object, true).await;
         self.registry.manifest(manifest).await;
         // Existing objects have the previous `FederatedEtcd` as their owner, or none, and need this one.
-        if self.report(key, object).await || placed_again {
+        if self.report(key, observed).await || reconciles {
             self.registry.reconcile(key).await;
         }
     }
 
     /// An invalid object changes nothing; the last valid state stays effective.
-    async fn reject(&self, key: &FederationKey, problem: String) {
+    async fn reject(&self, object: &DynamicObject, key: &FederationKey, problem: String) {
+        let reason = Reason::new(Code::SpecRejected).site(&self.here.0).detail(problem.as_str());
+        let observed = observed(object, Request::Rejected(Box::new(reason)));
         let mut known = self.known.lock().await;
-        if known.problems.get(key) != Some(&problem) {
-            tracing::error!(federation = %key, problem, "cannot apply a FederatedEtcd; nothing is changed");
-            known.problems.insert(key.clone(), problem);
-            self.report_problems(&known);
+        if known.problems.get(key).is_some_and(|(_, last)| *last == observed) {
+            return;
+        }
+        tracing::error!(federation = %key, problem, "cannot apply a FederatedEtcd; nothing is changed");
+        known.problems.insert(key.clone(), (problem, observed.clone()));
+        self.report_problems(&known);
+        drop(known);
+        // The task of a federation that is gone may end at any moment.
+        if self.registry.published(key).is_some_and(|published| !published.gone || published.own.is_some()) {
+            self.report(key, observed).await;
+        } else {
+            self.shutdown.spawn_until(Box::pin(self.writer(key).reject(self.here.0.clone(), observed)));
         }
     }
 
+    fn writer(&self, key: &FederationKey) -> StatusWriter {
+        let api = Api::namespaced_with(self.client.clone(), key.namespace.as_str(), &resource());
+        StatusWriter { api, key: key.clone(), events: self.events.clone(), cache: self.cache.clone() }
+    }
+
     fn report_problems(&self, known: &Watched) {
-        let reported = known.problems.iter().map(|(key, problem)| format!("{key}: {problem}"));
+        let reported = known.problems.iter().map(|(key, (problem, _))| format!("{key}: {problem}"));
         self.registry.set_problems(reported.collect());
     }
 
@@ -273,26 +311,22 @@ impl SpecWatcher {
 
     /// Starts writing the status, as long as the federation has a task. Returns whether the object has replaced another one, and so
     /// has no status yet.
-    async fn report(&self, key: &FederationKey, object: &DynamicObject) -> bool {
-        let uid = object.uid();
+    async fn report(&self, key: &FederationKey, observed: Observed) -> bool {
         let mut known = self.known.lock().await;
         if let Some(reporting) = known.reporting.get(key) {
-            return reporting.send_if_modified(|last| {
-                let another = *last != uid;
-                last.clone_from(&uid);
-                another
-            });
+            let another = reporting.borrow().uid != observed.uid;
+            reporting.send_if_modified(|last| std::mem::replace(last, observed) != *last);
+            return another;
         }
-        let (sender, mut object) = watch::channel(uid);
+        let (sender, mut object) = watch::channel(observed);
         known.reporting.insert(key.clone(), sender);
         drop(known);
         let mut task = Some(self.registry.federation(key).await);
-        let api = Api::namespaced_with(self.client.clone(), key.namespace.as_str(), &resource());
-        let (key, events) = (key.clone(), self.events.clone());
+        let (key, writer) = (key.clone(), self.writer(key));
         let (known, registry) = (Arc::clone(&self.known), Arc::clone(&self.registry));
         self.shutdown.spawn_until(async move {
             while let Some(handle) = task {
-                status::write(&api, &key, &mut object, handle.watch(), &events).await;
+                writer.follow(&mut object, handle.watch()).await;
                 // Under the lock, so that a new object either finds this writer or starts another.
                 let mut known = known.lock().await;
                 task = registry.successor(&key).await;
