@@ -5,6 +5,7 @@
 pub mod adapters;
 pub mod adoption;
 pub mod backup;
+pub mod dns;
 pub mod etcd;
 pub mod fault;
 pub mod federation;

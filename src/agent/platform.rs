@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use quorate_api::config::Peer;
 use quorate_core::id::FederationKey;
+use tokio::sync::watch;
 
 use crate::adapters::RootStore;
 use crate::fault::Fault;
@@ -19,6 +21,8 @@ pub trait Platform {
     fn root_store(&self) -> Option<Box<dyn RootStore>>;
     /// Creates the host that opens federations.
     fn host(&self, site: Site, recorded: &[FederationKey]) -> Arc<dyn Host>;
+    /// The configured peers, with their later changes.
+    fn peers(&self) -> watch::Receiver<Vec<Peer>>;
     /// Starts the tasks that pass specs to the registry, once all recorded federations are open.
     fn start(self: Box<Self>, site: Site, registry: Arc<Registry>);
 }

@@ -32,6 +32,7 @@ use crate::http;
 use crate::local_backups::standby::StandbyBackups;
 use crate::local_backups::{self, leftovers};
 use crate::metrics::Metrics;
+use crate::peers::directory::Directory;
 use crate::peers::{self, Mesh, endpoints};
 use crate::platform::Platform;
 use crate::registry::Registry;
@@ -156,7 +157,14 @@ pub async fn run(options: Options, platform: Box<dyn Platform>, shutdown: Shutdo
     let router = peers::router(Arc::clone(&mesh), None, shutdown.clone());
     serve_mesh(mesh_listener, tls.clone(), Admit::AnyAgent, router, &shutdown);
     mesh.read_unscoped();
-    mesh.start(&shutdown);
+    Directory {
+        config: Arc::clone(&config),
+        mesh: Arc::clone(&mesh),
+        tls,
+        configured: platform.peers(),
+        shutdown: shutdown.clone(),
+    }
+    .start();
     // Records first: a member without a manifest still belongs to this site.
     futures::stream::iter(recorded)
         .for_each_concurrent(OPENED_AT_ONCE, async |key| drop(registry.federation(&key).await))
@@ -223,7 +231,7 @@ fn stay_current(pki: &SitePki, tls: &TlsStore, metrics: &Arc<Metrics>, shutdown:
 }
 
 /// The connections to the other agents in the configuration.
-pub(crate) fn mesh(
+fn mesh(
     config: &SiteConfig,
     others: &[Peer],
     (pki, tls): (&SitePki, &TlsStore),

@@ -17,7 +17,7 @@ use quorate_agent::host::{Host, Site};
 use quorate_agent::platform::Platform;
 use quorate_agent::registry::Registry;
 use quorate_agent::store::StateFolder;
-use quorate_api::config::{Kubernetes, SiteConfig};
+use quorate_api::config::{Kubernetes, Peer, SiteConfig};
 use quorate_core::id::{FederationKey, ObjectName};
 use quorate_link::pki::SitePki;
 use quorate_link::shutdown::Shutdown;
@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 use crate::client::{apis, client};
 use crate::resources::{snapshots, spec_watcher};
 use crate::site::root_store::SiteSecret;
-use crate::site::{self, lease, mesh_service, standby};
+use crate::site::{self, lease, locations, mesh_service, standby};
 use crate::watch::{cache, healing, record_watch};
 use crate::{host, members, names, users};
 
@@ -76,6 +76,7 @@ impl Active {
         }
         waiting.finish(STANDBY_SHUTDOWN_TIMEOUT).await;
         site::load(&client, section, config).await?;
+        locations::load(&client, section, config).await?;
         let (cache, healing, record_watch) =
             (cache::ClusterCache::new(), healing::Healing::new(), record_watch::RecordWatch::default());
         let member_objects = members::MemberObjects::new(client.clone(), healing.clone());
@@ -127,6 +128,10 @@ impl Active {
             mesh_service::route_here(&self.client, &self.section, &self.config, &renewed).await;
             let led = mesh_service::route_loop(&self.client, &self.section, &self.config, &renewed);
             let trust = site::trust(self.client.clone(), self.section.clone(), pki, &self.config.peers);
+            let trust = futures::future::join(
+                trust,
+                Box::pin(locations::store(&self.client, &self.section, &self.config)),
+            );
             let cache = self.cache.follow(&self.client, &self.section);
             let healing = self.healing.follow(&self.client, &self.section, &registry);
             let records = self.record_watch.follow(&self.client, &self.section, &self.healing);
@@ -183,6 +188,11 @@ impl Platform for Active {
             }
             Ok(found)
         })
+    }
+
+    /// They never change: the chart restarts the agents with other ones.
+    fn peers(&self) -> tokio::sync::watch::Receiver<Vec<Peer>> {
+        tokio::sync::watch::channel(self.config.peers.clone()).1
     }
 
     fn start(self: Box<Self>, site: Site, registry: Arc<Registry>) {

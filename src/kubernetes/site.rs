@@ -1,6 +1,7 @@
 //! The persistent data of a site's agent, in its own namespace: the site's roots, and the roots that it trusts.
 
 pub(crate) mod lease;
+pub(crate) mod locations;
 pub(crate) mod mesh_service;
 pub(crate) mod root_store;
 pub(crate) mod standby;

@@ -1,20 +1,22 @@
-//! The outgoing connections to the configured peers, which follow the configuration while the agent runs.
+//! The outgoing connections to the peers, which may change while the agent runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorate_core::id::SiteName;
-use quorate_link::identity::Identity;
 use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use quorate_link::transport::{Channel, DialError, dial};
 use tokio::sync::Notify;
 
+use super::locations::Locations;
 use super::{Mesh, client};
 
 /// The connection to one peer.
 pub(super) struct Link {
-    endpoint: String,
+    /// None if DNS locates the peer.
+    endpoint: Option<String>,
     channel: Channel,
     /// Notified when the peer connects: it is reachable again, so the delay before the next connection to it can end.
     called: Arc<Notify>,
@@ -24,14 +26,25 @@ pub(super) struct Link {
 
 /// Links that do not connect yet.
 pub(super) fn of(
-    peers: Vec<(SiteName, String)>,
+    peers: impl IntoIterator<Item = (SiteName, Option<String>)>,
+    locations: &Arc<Mutex<Locations>>,
     tls: &TlsStore,
 ) -> Result<BTreeMap<SiteName, Link>, DialError> {
-    let link = |(site, endpoint): (SiteName, String)| {
-        let channel = dial::connect(&endpoint, tls, Identity::agent(site.to_string()))?;
+    let link = |(site, endpoint): (SiteName, Option<String>)| {
+        let (peer, fixed, locations) = (site.clone(), endpoint.clone(), Arc::clone(locations));
+        let channel =
+            dial::connect_agent(site.as_str(), move || addresses(&peer, fixed.as_ref(), &locations), tls)?;
         Ok((site, Link { endpoint, channel, called: Arc::default(), stream: None }))
     };
     peers.into_iter().map(link).collect()
+}
+
+/// The addresses for the next connection to a peer. One that works is not ended when DNS changes.
+fn addresses(peer: &SiteName, endpoint: Option<&String>, locations: &Mutex<Locations>) -> Vec<String> {
+    match endpoint {
+        Some(endpoint) => vec![endpoint.clone()],
+        None => locations.lock().get(peer).into_iter().flatten().map(ToString::to_string).collect(),
+    }
 }
 
 impl Mesh {
@@ -49,13 +62,13 @@ impl Mesh {
     }
 
     /// Changes the peers. The streams to those that keep their endpoint are not interrupted.
-    pub fn set_peers(
+    pub(super) fn set_peers(
         self: &Arc<Self>,
-        peers: Vec<(SiteName, String)>,
+        peers: BTreeMap<SiteName, Option<String>>,
         tls: &TlsStore,
         shutdown: &Shutdown,
     ) -> Result<(), DialError> {
-        let mut next = of(peers, tls)?;
+        let mut next = of(peers, &self.locations, tls)?;
         let mut links = self.links.lock();
         for (site, old) in std::mem::take(&mut *links) {
             match next.get_mut(&site).filter(|new| new.endpoint == old.endpoint) {
@@ -76,7 +89,10 @@ impl Mesh {
 
     /// The endpoint of a peer.
     pub(super) fn endpoint(&self, peer: &SiteName) -> Option<String> {
-        self.links.lock().get(peer).map(|link| link.endpoint.clone())
+        self.links
+            .lock()
+            .get(peer)
+            .map(|link| addresses(peer, link.endpoint.as_ref(), &self.locations).join(", "))
     }
 
     pub(super) fn channel(&self, peer: &SiteName) -> Option<Channel> {

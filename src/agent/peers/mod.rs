@@ -4,9 +4,11 @@
 mod client;
 mod contact;
 mod copies;
+pub mod directory;
 mod envelope;
 mod issuers;
 mod links;
+mod locations;
 mod questions;
 mod reach;
 mod removal_notices;
@@ -88,6 +90,7 @@ pub struct Mesh {
     seq: AtomicU64,
     clock: Clock,
     links: Mutex<BTreeMap<SiteName, links::Link>>,
+    locations: Arc<Mutex<locations::Locations>>,
     metrics: Arc<Metrics>,
     published: Mutex<BTreeMap<FederationKey, PublishedView>>,
     wake: watch::Sender<u64>,
@@ -149,7 +152,9 @@ impl Mesh {
     /// Creates the mesh without a connection.
     pub fn new(setup: Setup, metrics: Arc<Metrics>) -> Result<Arc<Self>, dial::DialError> {
         let Setup { site, mesh, peers, from, boot, tls, pki, memory, clock } = setup;
-        let links = Mutex::new(links::of(peers, &tls)?);
+        let (locations, peers) =
+            (Arc::default(), peers.into_iter().map(|(site, endpoint)| (site, Some(endpoint))));
+        let links = Mutex::new(links::of(peers, &locations, &tls)?);
         let highest = durable::read(&memory, HIGHEST).unwrap_or_else(|error| {
             tracing::warn!(error = crate::chain(&error), "cannot read the protocol versions of the peers");
             None
@@ -162,6 +167,7 @@ impl Mesh {
             seq: AtomicU64::new(1),
             clock,
             links,
+            locations,
             standbys: watch::Sender::default(),
             roots: Mutex::new(Arc::new(pki.trust().digests())),
             pki,

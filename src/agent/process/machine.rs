@@ -7,8 +7,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_api::config::Peer;
 use quorate_core::id::FederationKey;
-use quorate_link::shutdown::Shutdown;
-use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
 use super::{Addresses, ProcessHost};
@@ -16,7 +14,6 @@ use crate::adapters::RootStore;
 use crate::fault::Fault;
 use crate::host::{Host, Site};
 use crate::manifests::Folder;
-use crate::peers::{Mesh, endpoints};
 use crate::platform::Platform;
 use crate::registry::Registry;
 use crate::store::StateFolder;
@@ -44,31 +41,16 @@ impl Platform for Machine {
         Arc::new(ProcessHost { site, addresses })
     }
 
+    fn peers(&self) -> watch::Receiver<Vec<Peer>> {
+        self.peers.clone()
+    }
+
     fn start(self: Box<Self>, site: Site, registry: Arc<Registry>) {
-        let Site { config, mesh, tls, shutdown, .. } = site;
-        shutdown.spawn_until(follow_peers(self.peers, mesh, tls, shutdown.clone()));
+        let Site { config, shutdown, .. } = site;
         let folder = Folder::new(config.manifests.clone())
             .at(config.site.clone(), config.zones.clone())
             .remembering(config.state_dir.join("manifests.json"));
         shutdown.spawn_until(manifests(registry, folder));
-    }
-}
-
-/// Connects to the peers of a changed configuration, until dropped.
-async fn follow_peers(
-    mut peers: watch::Receiver<Vec<Peer>>,
-    mesh: Arc<Mesh>,
-    tls: TlsStore,
-    shutdown: Shutdown,
-) {
-    while peers.changed().await.is_ok() {
-        let now = endpoints(&peers.borrow_and_update());
-        match mesh.set_peers(now, &tls, &shutdown) {
-            Ok(()) => {
-                tracing::info!(peers = mesh.peers().len(), "the peers of the configuration have changed");
-            }
-            Err(error) => tracing::error!(error = crate::chain(&error), "the changed peers cannot be used"),
-        }
     }
 }
 

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::kubernetes::KubernetesFile;
-use super::{Cidr, ConfigError, Peer, Ports, SiteConfig, duration};
+use super::{Cidr, ConfigError, Discovery, Peer, Ports, SiteConfig, discovery, duration};
 use crate::problem::{Problem, nearest};
 use crate::schema;
 use crate::yaml::{self, Node};
@@ -49,6 +49,9 @@ struct File {
     etcd_dir: Option<String>,
     /// The agents of the other sites. On a machine the agent follows changes of this list while it runs.
     peers: Option<Vec<PeerFile>>,
+    /// Locates agents by DNS. Each site whose roots are trusted is then a peer; an entry of `peers` takes precedence.
+    /// A change requires a restart of the agent; members keep running.
+    discovery: Option<DiscoveryFile>,
     /// The address ranges (CIDRs) of other agents and members. Default: any address. A change requires a restart of the
     /// agent; members keep running.
     #[serde(rename = "peerCIDRs")]
@@ -97,6 +100,15 @@ struct PeerFile {
     site: String,
     /// The address of its agent: `host:port`.
     endpoint: String,
+}
+
+/// See [`Discovery`].
+#[derive(Debug, Deserialize, JsonSchema)]
+struct DiscoveryFile {
+    /// The domain with the SRV records `_quorate-agent._tcp.<domain>`, one for each site.
+    srv: String,
+    /// The IP addresses of the DNS servers, each with an optional port. Default: those of `/etc/resolv.conf`.
+    nameservers: Option<Vec<String>>,
 }
 
 macro_rules! keys {
@@ -278,6 +290,7 @@ impl Reader {
             peer_domain,
             ports,
             etcd_dir,
+            discovery,
             peers,
             peer_cidrs,
             placement_after,
@@ -308,6 +321,7 @@ impl Reader {
         };
         let ports = self.ports(&ports);
         let peers = self.peers(peers.unwrap_or_default(), site.as_ref());
+        let discovery = discovery.and_then(|section| self.discovery(&section));
         let peer_cidrs = self.cidrs(&peer_cidrs.unwrap_or_default());
         let placement_after = self.placement_after(placement_after);
         let keep_deleted_backups =
@@ -328,6 +342,7 @@ impl Reader {
             ports,
             etcd_dir: etcd_dir.map(PathBuf::from),
             peers,
+            discovery,
             peer_cidrs,
             placement_after: placement_after?,
             keep_deleted_backups,
@@ -417,6 +432,17 @@ impl Reader {
             found.push(Peer { site, endpoint });
         }
         found
+    }
+
+    fn discovery(&mut self, DiscoveryFile { srv, nameservers }: &DiscoveryFile) -> Option<Discovery> {
+        let servers = nameservers.iter().flatten().enumerate();
+        let nameservers = servers
+            .filter_map(|(i, text)| {
+                self.named(&format!("discovery.nameservers[{i}]"), discovery::nameserver(text))
+            })
+            .collect();
+        let domain = srv.trim_start_matches(discovery::SERVICE).trim_end_matches('.').to_lowercase();
+        Some(Discovery { srv: self.domain("discovery.srv", domain)?, nameservers })
     }
 
     fn cidrs(&mut self, cidrs: &[String]) -> Vec<Cidr> {

@@ -3,6 +3,7 @@
 //! Precedence: flags > environment `QUORATE_*` > file > default. [`SiteConfig::to_yaml`] shows the result.
 
 mod cidr;
+mod discovery;
 mod duration;
 mod file;
 mod kubernetes;
@@ -16,6 +17,7 @@ use quorate_core::id::{PeerUrl, SiteName, ZoneName};
 use serde::Serialize;
 
 pub use cidr::Cidr;
+pub use discovery::Discovery;
 pub use file::Key;
 pub use kubernetes::{
     ClientScope, Exposure, ExposureMode, Gardener, Kubernetes, PullPolicy, Storage, TrafficPolicy,
@@ -63,6 +65,9 @@ pub struct SiteConfig {
     pub etcd_dir: Option<PathBuf>,
     /// The agents of the other sites.
     pub peers: Vec<Peer>,
+    /// If present, each further site whose roots are trusted is a peer too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub discovery: Option<Discovery>,
     /// The addresses that peers may have; empty = any.
     #[serde(rename = "peerCIDRs")]
     pub peer_cidrs: Vec<Cidr>,

@@ -162,7 +162,7 @@ impl TlsStore {
             crypto::client(Arc::new(verifier))?.with_client_cert_resolver(Arc::new(self.clone()));
         config.alpn_protocols = vec![b"h2".to_vec()];
         config.resumption = Resumption::disabled();
-        // The name decides nothing, and would only reveal the destination to an observer.
+        // Only a gateway between two sites needs a name (`dial::connect_agent`).
         config.enable_sni = false;
         Ok(Arc::new(config))
     }

@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use http::uri::Authority;
 use quorate_core::reason::Code;
 use rustls::ClientConfig;
@@ -21,6 +23,8 @@ use crate::tls::verify::{distrust, reason};
 
 /// How long TCP and TLS may take together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The head start of each address over the next one (RFC 8305).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Why a connection failed. Nothing was sent to the service behind it.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +34,12 @@ pub enum DialError {
     Address {
         /// The address as it was given.
         address: String,
+    },
+    /// No address is known.
+    #[error("DNS has not named an address of site {site}; check its SRV record")]
+    Unlocated {
+        /// The site.
+        site: String,
     },
     /// No TCP connection.
     #[error("cannot connect to {address}")]
@@ -94,6 +104,52 @@ pub fn connect(address: &str, store: &TlsStore, expected: Identity) -> Result<Ch
     let config =
         store.client(expected).map_err(|source| DialError::Setup { address: address.to_owned(), source })?;
     channel(address, address, Arc::new(move || config.clone()))
+}
+
+/// The name that agents send in their TLS handshake with the agent of a site. Gateways route by it.
+pub fn agent_name(site: &str, trust_domain: &str) -> String {
+    format!("agent.{site}.{trust_domain}")
+}
+
+/// Like [`connect`], to the agent of another site. Each new connection goes to the first of its current `addresses`
+/// that has a certificate of that site.
+pub fn connect_agent(
+    site: &str,
+    addresses: impl Fn() -> Vec<String> + Send + Sync + 'static,
+    store: &TlsStore,
+) -> Result<Channel, DialError> {
+    let host = agent_name(site, store.trust_domain());
+    let config = store
+        .client(Identity::agent(site))
+        .map_err(|source| DialError::Setup { address: host.clone(), source })?;
+    let mut config = Arc::unwrap_or_clone(config);
+    config.enable_sni = true;
+    // Not every trust domain is a DNS name, and an address is never sent.
+    let name = server_name(&host).unwrap_or_else(|| std::net::Ipv4Addr::UNSPECIFIED.into());
+    let (config, site) = (Arc::new(config), site.to_owned());
+    let dial = move || -> BoxFuture<'static, _> {
+        let attempt = |(address, number): (String, u32)| {
+            let (name, config) = (name.clone(), Arc::clone(&config));
+            async move {
+                tokio::time::sleep(ATTEMPT_DELAY * number).await;
+                dial(&address, name, config).await
+            }
+        };
+        let mut attempts: FuturesUnordered<_> = addresses().into_iter().zip(0..).map(attempt).collect();
+        let mut failure = DialError::Unlocated { site: site.clone() };
+        Box::pin(async move {
+            while let Some(result) = attempts.next().await {
+                match result {
+                    Ok(stream) => return Ok(Either::Left(stream)),
+                    // The status reports other roots, whatever the remaining addresses do.
+                    Err(_) if matches!(failure, DialError::Tls { distrust: Some(_), .. }) => {}
+                    Err(error) => failure = error,
+                }
+            }
+            Err(failure)
+        })
+    };
+    Ok(Channel::new(host.parse().map_err(|_| DialError::Address { address: host.clone() })?, Box::new(dial)))
 }
 
 /// Returns the TLS configuration for a new connection.

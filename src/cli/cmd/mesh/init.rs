@@ -140,6 +140,8 @@ peerDomain: {site}.{trust_domain}
 # The agents of the other sites; `quorate mesh invite` and `accept` print these lines.
 peers: []
 #  - {{site: west, endpoint: \"west.example.com:8443\"}}
+# Or let DNS locate every site whose roots are trusted here.
+#discovery: {{srv: {trust_domain}}}
 
 # Networks of the other agents and members; default: any.
 #peerCIDRs: [\"10.0.0.0/8\"]
