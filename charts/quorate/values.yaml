@@ -50,7 +50,7 @@ mesh:
   # trustDomain: quorate.example.com
   # -- The other clusters: `name`, `endpoint` (host:port of its mesh Service) and, if known already, `bundle`: its CA roots
   # as PEM, `agent`, `peer` and `client`. Certificates only, never a key. `kubectl quorate mesh connect` adds what is missing:
-  # the bundle, and as the endpoint the address of that cluster's load balancer.
+  # the bundle, and as the endpoint the address of that cluster's load balancer. An entry for this cluster is ignored, so one list serves all.
   peers: []
   # - name: west
   #   endpoint: west.example.com:8443
@@ -61,9 +61,17 @@ mesh:
   #       -----BEGIN CERTIFICATE-----
   #     client: |
   #       -----BEGIN CERTIFICATE-----
+  discovery:
+    # -- The domain with the SRV records `_quorate-agent._tcp.<domain>`. With it every cluster whose roots are trusted is a peer, and DNS
+    # locates those without an `endpoint`.
+    srv: ""
+    # -- The IP addresses of its DNS servers, each with an optional port; empty = those of the pod.
+    nameservers: []
   # -- The issuer of cert-manager that signs the CA roots of this cluster: `name`, `kind`, `group`. Without a name the agent
   # creates them itself. Fixed at the first start.
   issuerRef: {}
+  # -- Whether you provide the CA roots in the Secrets `<release>-agent-ca`, `-peer-ca` and `-client-ca`. Fixed at the first start.
+  providedRoots: false
   # -- Allowed addresses of agents and members of other clusters; empty = any. For both directions: if a load balancer or node
   # port replaces the client's address by that of a node of this cluster, allow the address of the node too.
   peerCIDRs: []
@@ -89,9 +97,32 @@ mesh:
     ipFamilyPolicy: PreferDualStack
     # -- IPv4 and IPv6 in order of preference; empty = as the cluster has them. Fixed at the first start.
     ipFamilies: []
+  # One address and port for the agent and all members of this cluster (docs/how-to/network.md).
+  gateway:
+    # -- Whether there is a gateway in any case. Otherwise there is one with the mode Gateway, if this cluster has peers or discovery.
+    enabled: false
+    # -- A gateway of the Gateway API, instead of replicas of the chart: its `namespace`, its `name`, and as `sectionName` a listener with
+    # TLS passthrough.
+    parentRef: {}
+    # -- The version of the API of TLSRoute; v1alpha2 before Gateway API 1.5.
+    routeVersion: v1
+    # -- Number of the chart's replicas. They get the node selector, tolerations, priority and security context of the agents.
+    replicas: 2
+    # -- Resources of a replica.
+    resources:
+      requests:
+        cpu: 50m
+        memory: 32Mi
+      limits:
+        memory: 256Mi
+    # -- Annotations of their pods.
+    podAnnotations: {}
+    # -- Their Service, with the fields of `mesh.service`.
+    service:
+      type: LoadBalancer
   # How other clusters reach the members of this one.
   exposure:
-    # -- PodNetwork (all clusters share one flat network), NodePort (gives the agent a ClusterRole to read nodes),
+    # -- Gateway (through `mesh.gateway`), PodNetwork (all clusters share one flat network), NodePort (gives the agent a ClusterRole to read nodes),
     # SharedLoadBalancer (one, with a port for each member), LoadBalancerPerMember, or External (you route `address` yourself).
     mode: PodNetwork
     # -- The address for other clusters, instead of the one that Kubernetes reports; required with External. By default it is the public

@@ -70,7 +70,7 @@ check_golden() { # FILE
 # The definitions of other projects are not installed, so their objects are left out; nothing is stored.
 check_taken() { # FILE
   awk '
-    function flush() { if (object !~ /\napiVersion: (monitoring\.coreos\.com|cert-manager\.io)\//) printf "%s", object; object = "" }
+    function flush() { if (object !~ /\napiVersion: (monitoring\.coreos\.com|cert-manager\.io|gateway\.networking\.k8s\.io)\//) printf "%s", object; object = "" }
     /^---/ { flush() }
     { object = object $0 "\n" }
     END { flush() }' "$samples/golden/$(basename "$1")" >"$work/objects"

@@ -24,6 +24,7 @@ use quorate_link::shutdown::Shutdown;
 use tokio::net::TcpListener;
 
 use crate::client::{apis, client};
+use crate::network::gateway_address::GatewayAddress;
 use crate::resources::{snapshots, spec_watcher};
 use crate::site::root_store::SiteSecret;
 use crate::site::{self, lease, locations, mesh_service, standby};
@@ -156,6 +157,13 @@ impl Platform for Active {
         let (section, client, cache) =
             (Arc::new(self.section.clone()), self.client.clone(), self.cache.clone());
         site.shutdown.spawn_until(standby::follow(client.clone(), self.section.clone(), site.clone()));
+        let gateway = GatewayAddress {
+            client: client.clone(),
+            section: Arc::clone(&section),
+            cache: cache.clone(),
+            mesh: Arc::clone(&site.mesh),
+        };
+        site.shutdown.spawn_until(gateway.follow());
         let (member_objects, record_watch) = (self.member_objects.clone(), self.record_watch.clone());
         Arc::new(host::KubernetesHost {
             users: self.users.clone(),

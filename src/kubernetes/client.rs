@@ -45,6 +45,21 @@ where
     section.watch.iter().map(one).collect()
 }
 
+/// The same for a kind that has no type of its own.
+pub(crate) fn dynamic_apis<K>(client: &Client, section: &Kubernetes, resource: &ApiResource) -> Vec<Api<K>>
+where
+    K: kube::Resource<DynamicType = ApiResource, Scope = kube::core::DynamicResourceScope>,
+{
+    if section.watch.is_empty() {
+        return vec![Api::all_with(client.clone(), resource)];
+    }
+    section
+        .watch
+        .iter()
+        .map(|namespace| Api::namespaced_with(client.clone(), namespace.as_str(), resource))
+        .collect()
+}
+
 /// The cause in a refusal to create an object, because its namespace is being deleted.
 const TERMINATING: &str = "NamespaceTerminating";
 /// Converts an API server error. A namespace that is being deleted has its own reason, since it accepts no objects.

@@ -261,9 +261,12 @@ async fn examine(
     let given = given.items.iter().flat_map(roots_in).collect();
     let config = maps.get_opt(&format!("{service}-config")).await;
     let config = config.map_err(|error| unreachable(&context, error))?.unwrap_or_default();
-    let shown: Option<Service> =
-        objects.services.get_opt(service).await.map_err(|error| unreachable(&context, error))?;
-    let address = shown.as_ref().and_then(Address::of);
+    let mut address = None;
+    for name in [service.to_owned(), format!("{service}{}", crate::names::GATEWAY_SUFFIX)] {
+        let shown: Option<Service> =
+            objects.services.get_opt(&name).await.map_err(|error| unreachable(&context, error))?;
+        address = shown.as_ref().and_then(Address::of).or(address);
+    }
     Ok(Cluster { context, maps, site, roots, given, announced, address, config, objects })
 }
 

@@ -6,6 +6,7 @@
 //! | `resources`, `users` | `FederatedEtcd`, `EtcdSnapshot` and `EtcdUser`: their specs and statuses |
 //! | `runtime`, `records` | the two traits of `quorate-agent`, for one federation |
 //! | `network` | routing between sites, and the fallback of clients |
+//! | [`gateway`] | `quorate gateway`: one port for the agent and all members of a site |
 //! | [`members`] | the requests that apply and delete the objects of members |
 //! | [`watch`] | caches of pods, nodes and Services, and the repair of changed objects |
 //! | [`objects`] | pure functions that build what is applied |
@@ -14,10 +15,11 @@
 pub mod active;
 pub mod client;
 pub mod connect;
+pub mod gateway;
 mod host;
 pub mod members;
 pub mod names;
-mod network;
+pub mod network;
 pub mod objects;
 mod records;
 mod resources;

@@ -196,14 +196,16 @@ impl MemberObjects {
         Ok(self.described(federation).await?.owner)
     }
 
-    /// Stores the addresses of a local member with their sequence number, in an annotation of its Service.
+    /// Stores or removes the addresses of a local member with their sequence number, in an annotation of its Service.
     pub(crate) async fn store_endpoint(
         &self,
         federation: &FederationKey,
-        endpoint: &MemberEndpoint,
+        slot: &Slot,
+        endpoint: Option<&MemberEndpoint>,
     ) -> Result<(), Fault> {
-        let text = serde_json::to_string(endpoint).map_err(|error| Fault::from_error(&error))?;
-        let name = endpoint.slot.name(&federation.name);
+        let text =
+            endpoint.map(serde_json::to_string).transpose().map_err(|error| Fault::from_error(&error))?;
+        let name = slot.name(&federation.name);
         let patch = json!({"metadata": {"annotations": {names::ENDPOINT: text}}});
         // A merge patch, since server-side apply would create a Service that was deleted meanwhile.
         let parameters =

@@ -44,6 +44,8 @@ pub(crate) const USER: &str = "quorate.dev/user";
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// Its value.
 pub const QUORATE: &str = "quorate";
+/// The end of the name of the chart's gateway, and of each Service behind a gateway: `X-gateway` serves the host `X`.
+pub const GATEWAY_SUFFIX: &str = "-gateway";
 /// The name of a member's volume.
 pub(crate) const VOLUME: &str = "data";
 /// The field manager that owns only the finalizer.

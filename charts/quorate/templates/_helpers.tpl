@@ -96,10 +96,37 @@ metricRelabelings:
 {{- end }}
 {{- end }}
 
+{{/* The entries of mesh.peers for other clusters, as a JSON list. */}}
+{{- define "quorate.peers" -}}
+{{- $others := list }}
+{{- range .Values.mesh.peers }}{{ if ne .name $.Values.cluster.name }}{{ $others = append $others . }}{{ end }}{{ end }}
+{{- $others | toJson }}
+{{- end }}
+
+{{/* The gateway of this cluster: "replicas", "routes" or none. Values that `helm upgrade --reuse-values` has kept may lack the section. */}}
+{{- define "quorate.gateway" -}}
+{{- $others := or (include "quorate.peers" . | fromJsonArray) (.Values.mesh.discovery).srv }}
+{{- if or (.Values.mesh.gateway).enabled (and $others (eq .Values.mesh.exposure.mode "Gateway")) }}
+{{- $_ := required "mesh.gateway has no defaults: use --reset-then-reuse-values instead of --reuse-values" (.Values.mesh.gateway).routeVersion }}
+{{- ternary "replicas" "routes" (empty .Values.mesh.gateway.parentRef) }}
+{{- end }}
+{{- end }}
+
+{{/* The name differs from that of the agents, whose selectors would otherwise match these pods too. */}}
+{{- define "quorate.gatewaySelector" -}}
+app.kubernetes.io/name: {{ include "quorate.name" . }}-gateway
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
+{{/* The name by which other agents ask for this one (src/link/transport/dial.rs). */}}
+{{- define "quorate.agentName" -}}
+agent.{{ .Values.cluster.name }}.{{ .Values.mesh.trustDomain }}
+{{- end }}
+
 {{/* With fewer than two other clusters two standby replicas keep copies of backups. */}}
 {{- define "quorate.replicas" -}}
 {{- if kindIs "invalid" .Values.replicas }}
-{{- ternary 2 3 (gt (len .Values.mesh.peers) 1) }}
+{{- ternary 2 3 (gt (include "quorate.peers" . | fromJsonArray | len) 1) }}
 {{- else }}
 {{- int .Values.replicas }}
 {{- end }}
@@ -133,11 +160,17 @@ region: {{ . | quote }}
 zones: {{ .Values.cluster.zones | default (list .Values.cluster.zone) | toJson }}
 trustDomain: {{ .Values.mesh.trustDomain | quote }}
 mesh: {{ .Values.mesh.id | quote }}
-{{- with .Values.mesh.peers }}
+{{- $discovery := (.Values.mesh.discovery).srv }}
+{{- if $discovery }}
+discovery: {{ toJson .Values.mesh.discovery }}
+{{- end }}
+{{- $listed := list }}
+{{- range include "quorate.peers" . | fromJsonArray }}{{ if or .endpoint (not $discovery) }}{{ $listed = append $listed . }}{{ end }}{{ end }}
+{{- with $listed }}
 peers:
   {{- range . }}
   - site: {{ .name | quote }}
-    {{- /* Without an endpoint: the Service that `kubectl quorate mesh connect` creates (src/cli/cmd/mesh/address.rs). */}}
+    {{- /* Without an endpoint: the Service that `kubectl quorate mesh connect` creates (src/kubernetes/connect/address.rs). */}}
     endpoint: {{ .endpoint | default (printf "%s-peer-%s.%s.svc:8443" (include "quorate.fullname" $) .name $.Release.Namespace) | quote }}
   {{- end }}
 {{- end }}
@@ -219,12 +252,15 @@ kubernetes:
     {{ $name }}: {{ . | toJson }}
     {{- end }}
     {{- end }}
+    {{- with include "quorate.gateway" . }}
+    gateway: {{ ternary (pick $.Values.mesh.gateway "parentRef" "routeVersion") dict (eq . "routes") | toJson }}
+    {{- end }}
   nodes: {{ include "quorate.nodes" . | default false }}
   {{- if .Values.members.autoscaling }}
   autoscaling: true
   {{- end }}
   trust: /etc/quorate-trust
-  {{- if .Values.mesh.issuerRef.name }}
+  {{- if or .Values.mesh.issuerRef.name .Values.mesh.providedRoots }}
   roots: /etc/quorate-roots
   {{- end }}
   {{- if .Values.members.networkPolicy }}
@@ -270,7 +306,7 @@ kubernetes:
 
 {{/* "true" if the agent may read nodes: for the addresses of members behind node ports, and to detect drained nodes. */}}
 {{- define "quorate.nodes" -}}
-{{- if or (eq .Values.mesh.exposure.mode "NodePort") (ne .Values.scope "Namespace") }}
+{{- if or (eq .Values.mesh.exposure.mode "NodePort") (eq (toString ((.Values.mesh.gateway).service).type) "NodePort") (ne .Values.scope "Namespace") }}
 {{- "true" }}
 {{- end }}
 {{- end }}
@@ -360,6 +396,12 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 {{- if .Values.members.networkPolicy }}
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
+  verbs: [list, watch, create, patch]
+{{- end }}
+{{- if eq (include "quorate.gateway" .) "routes" }}
+- apiGroups: [gateway.networking.k8s.io]
+  resources: [tlsroutes]
+  # Each is deleted with the Service that it leads to.
   verbs: [list, watch, create, patch]
 {{- end }}
 - apiGroups: [events.k8s.io]

@@ -32,6 +32,11 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "quorate.selectorLabels" . | nindent 14 }}
+        {{- if eq (include "quorate.gateway" .) "replicas" }}
+        - podSelector:
+            matchLabels:
+              {{- include "quorate.gatewaySelector" . | nindent 14 }}
+        {{- end }}
     # Monitoring, from any namespace of this cluster
     - ports:
         - port: http

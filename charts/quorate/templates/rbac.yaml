@@ -33,12 +33,19 @@ rules:
     verbs: [list, create]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [{{ $fullname }}-bundle, {{ $fullname }}-client-roots]
+    resourceNames: [{{ $fullname }}-bundle, {{ $fullname }}-client-roots{{ if (.Values.mesh.discovery).srv }}, {{ $fullname }}-locations{{ end }}]
     verbs: [patch]
   # Standby replicas, which keep copies of backups
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
+  {{- if eq (include "quorate.gateway" .) "replicas" }}
+  # The address of the gateway
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [{{ $fullname }}-gateway]
+    verbs: [get]
+  {{- end }}
   # The endpoint of the mesh Service
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]

@@ -151,7 +151,7 @@ spec:
             - name: trust
               mountPath: /etc/quorate-trust
               readOnly: true
-            {{- if .Values.mesh.issuerRef.name }}
+            {{- if or .Values.mesh.issuerRef.name .Values.mesh.providedRoots }}
             - name: roots
               mountPath: /etc/quorate-roots
               readOnly: true
@@ -175,8 +175,8 @@ spec:
         - name: trust
           configMap:
             name: {{ include "quorate.fullname" . }}-trust
-        {{- if .Values.mesh.issuerRef.name }}
-        # The pods wait until cert-manager has created these Secrets.
+        {{- if or .Values.mesh.issuerRef.name .Values.mesh.providedRoots }}
+        # The pods wait until these Secrets exist.
         - name: roots
           projected:
             defaultMode: 0440

@@ -1,5 +1,5 @@
 {{- $bundles := dict }}
-{{- range .Values.mesh.peers }}
+{{- range include "quorate.peers" . | fromJsonArray }}
 {{- if .bundle }}
 {{- $_ := set $bundles (printf "%s.json" .name) (toJson .bundle) }}
 {{- end }}

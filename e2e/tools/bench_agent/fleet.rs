@@ -300,6 +300,7 @@ impl Federation {
             has_data: true,
             seen: others().map(seen).collect(),
             endpoints: vec![MemberEndpoint {
+                gateway: false,
                 slot: member.slot.clone(),
                 seq: 1,
                 addresses: vec![pod_address(number, site)],

@@ -35,7 +35,7 @@ pub(super) fn certified(mesh: &Mesh, peer: Option<&PeerIdentity>) -> Result<Site
         return refuse("NotAnAgent", "the certificate names no agent");
     };
     let allowed = mesh.from.is_empty() || mesh.from.iter().any(|cidr| cidr.contains(source.ip()));
-    if !allowed {
+    if !allowed && !mesh.proxies.lock().contains(&source.ip()) {
         return refuse("OutsidePeerCidrs", source.to_string());
     }
     SiteName::new(site).or_else(|error| refuse("NotAnAgent", error.to_string()))

@@ -19,6 +19,7 @@ mod server;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -87,6 +88,8 @@ pub struct Mesh {
     id: String,
     boot: BootId,
     from: Vec<Cidr>,
+    /// The replicas of this site's gateway. They hide the addresses of peers, and have checked them.
+    proxies: Mutex<Vec<IpAddr>>,
     seq: AtomicU64,
     clock: Clock,
     links: Mutex<BTreeMap<SiteName, links::Link>>,
@@ -164,6 +167,7 @@ impl Mesh {
             id: mesh,
             boot,
             from,
+            proxies: Mutex::default(),
             seq: AtomicU64::new(1),
             clock,
             links,
@@ -218,6 +222,11 @@ impl Mesh {
     /// Counts the client roots that peers have sent: after each one the bundles have to be written again.
     pub fn client_roots(&self) -> watch::Receiver<u64> {
         self.client_roots.subscribe()
+    }
+
+    /// Sets the addresses of the replicas of this site's gateway.
+    pub fn set_proxies(&self, proxies: Vec<IpAddr>) {
+        *self.proxies.lock() = proxies;
     }
 
     /// Sets the standby replicas of this site.

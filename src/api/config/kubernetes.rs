@@ -138,6 +138,33 @@ pub struct Exposure {
     /// Which nodes forward to a member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<TrafficPolicy>,
+    /// The gateway of this site.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Box<Gateway>>,
+}
+
+/// The gateway through which other sites reach this one. With mode `Gateway` and without this, nothing is exposed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Gateway {
+    /// A gateway of the Gateway API. Default: the Service `<service>-gateway`, which the chart creates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent_ref: Option<GatewayRef>,
+    /// The version of the API of `TLSRoute`. Default: `v1`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub route_version: Option<String>,
+}
+
+/// A listener of a gateway, with TLS passthrough.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GatewayRef {
+    /// The namespace of the gateway.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The name of the listener.
+    pub section_name: String,
 }
 
 /// Which nodes forward to a member: `Cluster`, all; or `Local`, only its own, which keeps the addresses of clients and
@@ -153,7 +180,7 @@ pub enum TrafficPolicy {
 /// How other sites reach the members of this one. `PodNetwork`: at the address of the pod, in a network that all sites
 /// share. `NodePort`: at a port of each node. `SharedLoadBalancer`: at one load balancer, with a port for each member.
 /// `LoadBalancerPerMember`: at a load balancer for each member. `External`: at `exposure.address`, which is routed by
-/// other means. Default: `PodNetwork`.
+/// other means. `Gateway`: at one address and port for all federations. Default: `PodNetwork`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ExposureMode {
     /// The address of the pod: all sites share one flat network.
@@ -167,6 +194,8 @@ pub enum ExposureMode {
     LoadBalancerPerMember,
     /// `exposure.address`, which is routed by other means.
     External,
+    /// One address and port for all federations, routed by the name in the TLS handshake.
+    Gateway,
 }
 
 /// Which applications may use the members of this site: `Federation`, those of all sites of the federation, so that
@@ -271,6 +300,8 @@ struct ExposureFile {
     load_balancer_source_ranges: Option<Vec<String>>,
     /// Which nodes forward to a member. `Local` requires mode `LoadBalancerPerMember`. Default: `Cluster`.
     external_traffic_policy: Option<TrafficPolicy>,
+    /// The gateway of this site. With mode `Gateway` and without this, nothing is exposed.
+    gateway: Option<Gateway>,
 }
 
 impl ExposureFile {
@@ -305,6 +336,7 @@ impl ExposureFile {
             labels: self.labels.unwrap_or_default(),
             load_balancer_source_ranges: ranges,
             external_traffic_policy: self.external_traffic_policy,
+            gateway: self.gateway.map(Box::new),
         }
     }
 }
@@ -491,6 +523,8 @@ mod tests {
             "pods: {securityContext: {runAsUser: 1000}, extraEnv: [{name: GOMEMLIMIT, value: 1GiB}]}",
             "storage: {labels: {a: b}, annotations: {c: d}, volumeAttributesClassName: gold}",
             "exposure: {mode: LoadBalancerPerMember, externalTrafficPolicy: Local}",
+            "exposure: {mode: Gateway, gateway: {}}",
+            "exposure: {gateway: {parentRef: {namespace: a, name: b, sectionName: c}}}",
             "exposure: {labels: {a: b}, loadBalancerSourceRanges: [192.0.2.0/24]}",
         ] {
             let config = parse(&with_line(line)).unwrap();

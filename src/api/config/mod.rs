@@ -20,7 +20,8 @@ pub use cidr::Cidr;
 pub use discovery::Discovery;
 pub use file::Key;
 pub use kubernetes::{
-    ClientScope, Exposure, ExposureMode, Gardener, Kubernetes, PullPolicy, Storage, TrafficPolicy,
+    ClientScope, Exposure, ExposureMode, Gardener, Gateway, GatewayRef, Kubernetes, PullPolicy, Storage,
+    TrafficPolicy,
 };
 pub use ports::Ports;
 pub use quorate_core::federation::member::MemberPorts;

@@ -16,6 +16,7 @@ mod diff;
 mod doctor;
 mod endpoints;
 pub mod explain;
+mod gateway;
 mod install;
 mod member;
 mod members;
@@ -86,6 +87,8 @@ Examples:
     #[command(hide = true)]
     Install(install::Args),
     #[command(hide = true)]
+    Gateway(gateway::Args),
+    #[command(hide = true)]
     Ask(ask::Args),
     #[command(hide = true)]
     CheckEtcd(check_etcd::Args),
@@ -148,6 +151,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Adopt(args) => wait(adopt::run(args)),
         Sub::Agent(args) => agent::run(&args),
         Sub::Member(args) => member::run(&args),
+        Sub::Gateway(args) => wait(gateway::run(args)),
         Sub::Demo(_) => demo::run(),
         Sub::Crds(args) => crds::run(&args),
         Sub::Install(args) => install::run(&args),

@@ -563,6 +563,9 @@ pub struct MemberEndpoint {
     /// The same for client applications at other sites, sorted; none while it does not serve them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<SocketAddr>,
+    /// Whether these are addresses of a gateway, which tells its members apart by the name in the TLS handshake.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub gateway: bool,
 }
 
 /// A problem of a site's host that blocks a member or the agent.

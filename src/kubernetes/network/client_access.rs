@@ -29,7 +29,7 @@ use crate::watch::cache::ClusterCache;
 /// Interval of checks of the applications' certificate; it is renewed at two thirds of its ninety days.
 const RENEW_INTERVAL: Duration = Duration::from_mins(30);
 /// Delay after a failure, and the maximum after several: a remote member may admit this site only after a restart.
-const RECONCILE_RETRY: Duration = Duration::from_secs(5);
+const RECONCILE_RETRY: Duration = Duration::from_secs(1);
 const RECONCILE_RETRY_MAX: Duration = Duration::from_mins(5);
 /// Timeout for a request to a remote member.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,10 +63,13 @@ impl Topology {
     }
 
     /// The URL of a member for clients. A provided certificate need not have the names of single members.
+    /// At a gateway the name of a member leads to its peer port.
     fn url(&self, federation: &FederationKey, slot: &Slot) -> String {
-        let host = match self.certificate.provided() {
-            Some(_) => names::clients_host(federation),
-            None => names::host(federation, &slot.name(&federation.name)),
+        let behind_gateway = self.remote.iter().any(|endpoint| endpoint.slot == *slot && endpoint.gateway);
+        let host = if self.certificate.provided().is_some() || behind_gateway {
+            names::clients_host(federation)
+        } else {
+            names::host(federation, &slot.name(&federation.name))
         };
         format!("https://{host}:{}", port::MEMBER.client)
     }
@@ -269,7 +272,7 @@ mod tests {
 
     fn endpoint(site: &str, clients: &[&str]) -> MemberEndpoint {
         let clients = clients.iter().map(|address| address.parse().unwrap()).collect();
-        MemberEndpoint { slot: slot(site), seq: 1, addresses: Vec::new(), clients }
+        MemberEndpoint { slot: slot(site), seq: 1, addresses: Vec::new(), clients, gateway: false }
     }
 
     #[test]
@@ -300,6 +303,12 @@ mod tests {
         assert_eq!(first, BTreeSet::from([url("east"), url("west")]));
         now.remote = vec![endpoint("west", &[])];
         assert_eq!(now.client_urls(&key, &first), first);
+        now.remote = vec![MemberEndpoint { gateway: true, ..endpoint("west", &["10.0.0.2:8443"]) }];
+        now.all = Some(vec![slot("east"), slot("west")]);
+        assert_eq!(
+            now.client_urls(&key, &first),
+            ["https://main-client.etcd.svc:2379".to_owned(), url("east")].into()
+        );
         now.all = Some(vec![slot("east")]);
         assert_eq!(now.client_urls(&key, &first), BTreeSet::from([url("east")]));
     }

@@ -53,6 +53,8 @@ pub(crate) fn addresses(seen: &AddressSources<'_>) -> Vec<SocketAddr> {
             };
             given.into_iter().map(|ip| SocketAddr::new(ip, seen.port.1)).collect()
         }
+        // They are the same for all members (`super::entrance`).
+        ExposureMode::Gateway => BTreeSet::new(),
         ExposureMode::External => own.map(|ip| SocketAddr::new(ip, seen.port.1)).into_iter().collect(),
     };
     found.into_iter().collect()
@@ -98,7 +100,7 @@ pub(crate) fn leaves(pod: &Pod) -> bool {
         .any(|(name, value)| name == names::COMPONENT && value == names::LEAVING)
 }
 
-fn pod_address(pod: Option<&Pod>) -> Option<IpAddr> {
+pub(super) fn pod_address(pod: Option<&Pod>) -> Option<IpAddr> {
     pod?.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
 }
 
@@ -116,7 +118,7 @@ fn node_address(node: &Node) -> Option<IpAddr> {
 }
 
 /// The addresses of at most [`NODES`] nodes, from each zone in turn.
-fn few(nodes: &[&Node]) -> Vec<IpAddr> {
+pub(super) fn few(nodes: &[&Node]) -> Vec<IpAddr> {
     let mut zones: BTreeMap<Option<&String>, BTreeSet<IpAddr>> = BTreeMap::new();
     for node in nodes {
         let zone = node.metadata.labels.as_ref().and_then(|labels| labels.get(names::NODE_ZONE));

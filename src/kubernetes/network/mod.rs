@@ -3,5 +3,6 @@
 pub(crate) mod client_access;
 pub(crate) mod client_secret;
 mod exposure;
+pub(crate) mod gateway_address;
 pub(crate) mod peer_routing;
 pub(crate) mod topology;

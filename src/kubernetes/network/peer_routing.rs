@@ -5,12 +5,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Service};
+use kube::ResourceExt as _;
+use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use quorate_agent::fault::Fault;
 use quorate_agent::peers::leads_out;
-use quorate_api::config::{Kubernetes, SiteConfig};
+use quorate_api::config::{ExposureMode, Kubernetes, SiteConfig};
 use quorate_core::federation::observed::MemberEndpoint;
 use quorate_core::id::{FederationKey, Slot};
+use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
 use tokio::sync::watch;
 
@@ -18,11 +21,13 @@ use super::exposure::{self, AddressSources};
 use super::topology::{Topology, update};
 use crate::members::MemberObjects;
 use crate::names;
-use crate::objects::{self, Port};
+use crate::objects::{self, Port, route};
 use crate::watch::cache::ClusterCache;
 
 /// Delay before host names of load balancers are resolved again, and failed writes are retried.
 const RECONCILE_RETRY: Duration = Duration::from_secs(10);
+/// A gateway accepts a new route within about this time.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// How long Services of an earlier exposure stay. Other sites switch to new addresses within seconds.
 const OLD_EXPOSURE_GRACE: Duration = Duration::from_mins(1);
 
@@ -40,7 +45,8 @@ pub(crate) struct PeerRouting {
 
 impl PeerRouting {
     /// Keeps local and remote addresses current until dropped.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
+        let mut renewals = self.renewals.clone();
         let mut topology = self.topology.subscribe();
         let mut seen = self.cache.changes.of(&self.federation);
         // The sequence number of the addresses to which each remote member is routed.
@@ -48,13 +54,17 @@ impl PeerRouting {
         let mut exposed: Option<Vec<Slot>> = None;
         let mut known: Option<Vec<Slot>> = None;
         let (clock, mut left, mut renewed) = (Clock::start(), None, 0);
+        let mut retry = Backoff::new(FIRST_RETRY, RECONCILE_RETRY);
         loop {
             let permit = self.cache.permit().await;
-            let Topology { slots, remote, all, .. } = topology.borrow_and_update().clone();
+            let (slots, remote, all) = {
+                let now = topology.borrow_and_update();
+                (self.slots_to_expose(&now, exposed.as_deref()).to_vec(), now.remote.clone(), now.all.clone())
+            };
             seen.mark_unchanged();
             let mut again = false;
             // Compares the number, because the wait below has already consumed the notification.
-            let asked = *self.renewals.borrow_and_update();
+            let asked = *renewals.borrow_and_update();
             if std::mem::replace(&mut renewed, asked) != asked {
                 exposed = None;
                 routed.clear();
@@ -71,7 +81,12 @@ impl PeerRouting {
                 known.clone_from(&all);
                 left = Some(clock.elapsed() + OLD_EXPOSURE_GRACE);
             }
-            let addressed = Box::pin(self.publish_addresses(&slots)).await;
+            // The address of a gateway is known before it leads to a member.
+            let addressed = if again && self.is_behind_gateway() {
+                Ok(false)
+            } else {
+                Box::pin(self.publish_addresses(&slots)).await
+            };
             again |= self.needs_retry("publish", &addressed);
             if addressed == Ok(true) && left.is_some_and(|until| until <= clock.elapsed()) {
                 again |=
@@ -92,24 +107,46 @@ impl PeerRouting {
                 again |= self.needs_retry("route", &result);
             }
             drop(permit);
-            let named = self.section.exposure.mode != quorate_api::config::ExposureMode::PodNetwork
-                && !slots.is_empty();
+            let named =
+                !matches!(self.section.exposure.mode, ExposureMode::PodNetwork | ExposureMode::Gateway)
+                    && !slots.is_empty();
+            let delay = if again {
+                retry.pause()
+            } else {
+                retry.reset();
+                RECONCILE_RETRY
+            };
             let pause = async {
                 if again || named || left.is_some() {
-                    tokio::time::sleep(RECONCILE_RETRY).await;
+                    tokio::time::sleep(delay).await;
                 } else {
                     futures::future::pending::<()>().await;
                 }
             };
             // Not `published`: a host name with rotating addresses would be resolved and published without a pause.
-            let differs = |now: &Topology| now.slots != slots || now.remote != remote || now.all != all;
+            let differs = |now: &Topology| {
+                self.slots_to_expose(now, exposed.as_deref()) != slots
+                    || now.remote != remote
+                    || now.all != all
+            };
             tokio::select! {
                 closed = async { topology.wait_for(differs).await.is_err() } => if closed { return },
-                changed = self.renewals.changed() => if changed.is_err() { return },
+                changed = renewals.changed() => if changed.is_err() { return },
                 _ = seen.changed() => {}
                 () = pause => {}
             }
         }
+    }
+
+    fn is_behind_gateway(&self) -> bool {
+        self.section.exposure.mode == ExposureMode::Gateway
+    }
+
+    fn slots_to_expose<'a>(&self, now: &'a Topology, exposed: Option<&[Slot]>) -> &'a [Slot] {
+        now.slots_to_expose(
+            &self.config.site,
+            !now.published.is_empty() || exposed.is_some_and(|slots| !slots.is_empty()),
+        )
     }
 
     /// Logs a new error. Returns whether a retry is necessary.
@@ -125,10 +162,25 @@ impl PeerRouting {
     async fn expose(&self, slots: &[Slot]) -> Result<(), Fault> {
         let owner = self.member_objects.owner(&self.federation).await?;
         let owner = objects::Owner { federation: &self.federation, reference: owner.as_ref() };
+        let mut routed = Ok(());
         for service in objects::exposing_services(&owner, &self.section.exposure, slots) {
-            self.member_objects.apply(&self.federation, &service).await?;
+            let service = self.member_objects.apply(&self.federation, &service).await?;
+            routed = routed.and(self.apply_route(&service).await);
         }
-        Ok(())
+        routed
+    }
+
+    /// Applies the `TLSRoute` to a Service if it needs one, and fails until the gateway has accepted it.
+    async fn apply_route(&self, service: &Service) -> Result<(), Fault> {
+        let Some((resource, parent)) = route::resource(&self.section.exposure) else { return Ok(()) };
+        let (client, name) = (self.member_objects.client.clone(), service.name_any());
+        let routes =
+            Api::<DynamicObject>::namespaced_with(client, self.federation.namespace.as_str(), &resource);
+        let patch = Patch::Apply(route::to(service, &resource, parent));
+        let applied = routes.patch(&name, &PatchParams::apply(names::MANAGER).force(), &patch).await;
+        route::accepted(&applied.map_err(|error| Fault::from_error(&error))?.data["status"], parent).map_err(
+            |why| Fault::new(format!("Gateway {} has not accepted TLSRoute {name}: {why}", parent.name)),
+        )
     }
 
     /// Deletes the Services of removed members, local and remote, and those that exposed members in another way.
@@ -143,8 +195,12 @@ impl PeerRouting {
 
     /// Publishes changed addresses, after their number is durable. Returns whether every member has addresses.
     async fn publish_addresses(&self, slots: &[Slot]) -> Result<bool, Fault> {
-        let mut published = self.topology.borrow().published.clone();
-        let mut all_known = true;
+        let Topology { mut published, slots: local, .. } = self.topology.borrow().clone();
+        let (mut all_known, gateway) = (true, self.is_behind_gateway());
+        // Otherwise the next agent would expose them again.
+        for hidden in published.iter().filter(|old| local.contains(&old.slot) && !slots.contains(&old.slot)) {
+            self.member_objects.store_endpoint(&self.federation, &hidden.slot, None).await?;
+        }
         published.retain(|endpoint| slots.contains(&endpoint.slot));
         for slot in slots {
             let addresses = self.addresses(slot, Port::Peer).await;
@@ -152,15 +208,17 @@ impl PeerRouting {
             let clients =
                 if self.serves_others(slot) { self.addresses(slot, Port::Client).await } else { Vec::new() };
             let old = published.iter_mut().find(|endpoint| endpoint.slot == *slot);
-            let same = |old: &MemberEndpoint| old.addresses == addresses && old.clients == clients;
+            let same = |old: &MemberEndpoint| {
+                old.addresses == addresses && old.clients == clients && old.gateway == gateway
+            };
             // Without an address the last published ones stay valid.
             if addresses.is_empty() || old.as_deref().is_some_and(same) {
                 continue;
             }
             // A slot that is used again has a new Service without the old number, which must not decrease.
             let seq = (old.as_ref().map_or(0, |old| old.seq) + 1).max(Clock::unix_seconds());
-            let endpoint = MemberEndpoint { slot: slot.clone(), seq, addresses, clients };
-            self.member_objects.store_endpoint(&self.federation, &endpoint).await?;
+            let endpoint = MemberEndpoint { slot: slot.clone(), seq, addresses, clients, gateway };
+            self.member_objects.store_endpoint(&self.federation, slot, Some(&endpoint)).await?;
             tracing::info!(federation = %self.federation, %slot, seq, addresses = ?endpoint.addresses, "published");
             match old {
                 Some(old) => *old = endpoint,
@@ -180,6 +238,9 @@ impl PeerRouting {
     }
 
     async fn addresses(&self, slot: &Slot, port: Port) -> Vec<SocketAddr> {
+        if self.is_behind_gateway() {
+            return self.cache.gateway.lock().clone();
+        }
         let (namespace, name) = (self.federation.namespace.as_str(), &self.federation.name);
         let exposure = &self.section.exposure;
         let pod = self.cache.pods.get(namespace, &names::pod(&slot.name(name)));
@@ -196,7 +257,7 @@ impl PeerRouting {
         };
         let mut found: BTreeSet<SocketAddr> = exposure::addresses(&seen).into_iter().collect();
         for (host, port) in exposure::hosts(&seen) {
-            match tokio::net::lookup_host((host.as_str(), port)).await {
+            match self.cache.dns.addresses(&host, port).await {
                 Ok(addresses) => found.extend(addresses),
                 Err(error) => tracing::debug!(host, %error, "cannot resolve the name of a load balancer"),
             }
@@ -233,9 +294,10 @@ impl PeerRouting {
     }
 }
 
-/// Another member that is published at an address of this one (docs/design/networking.md).
+/// Another member that is published at an address of this one, without a gateway to tell them apart (docs/design/networking.md).
 fn shared<'a>(endpoint: &MemberEndpoint, all: &'a [MemberEndpoint]) -> Option<(&'a Slot, SocketAddr)> {
-    let others = all.iter().filter(|other| other.slot != endpoint.slot);
+    let others =
+        all.iter().filter(|other| other.slot != endpoint.slot && !(other.gateway && endpoint.gateway));
     let places = others.flat_map(|other| other.addresses.iter().map(|address| (&other.slot, *address)));
     places.into_iter().find(|(_, address)| endpoint.addresses.contains(address))
 }
@@ -259,6 +321,7 @@ mod tests {
             seq: 1,
             addresses: vec![address.parse().unwrap()],
             clients: Vec::new(),
+            gateway: false,
         };
         let (one, two) = (at("east", 0, "10.0.0.1:2380"), at("west", 0, "10.0.0.1:2381"));
         assert_eq!(shared(&one, &[one.clone(), two.clone()]), None);
@@ -266,6 +329,9 @@ mod tests {
         let all = [one.clone(), two, three.clone()];
         assert_eq!(shared(&one, &all), Some((&three.slot, three.addresses[0])));
         assert_eq!(shared(&three, &all), Some((&one.slot, one.addresses[0])));
+        let behind = all.clone().map(|endpoint| MemberEndpoint { gateway: true, ..endpoint });
+        assert_eq!(shared(&behind[0], &behind), None);
+        assert!(shared(&behind[0], &all).is_some());
     }
 
     #[test]

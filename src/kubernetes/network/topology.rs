@@ -36,6 +36,15 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
+    /// The local slots that other sites have to reach. Once they are `exposed`, only a member list and a spec without
+    /// another site end that.
+    pub(crate) fn slots_to_expose(&self, own: &SiteName, exposed: bool) -> &[Slot] {
+        let (sites, all) =
+            (self.sites.as_deref().unwrap_or_default(), self.all.as_deref().unwrap_or_default());
+        let others = sites.iter().chain(all.iter().map(|slot| &slot.site)).any(|site| site != own);
+        if others || (exposed && (sites.is_empty() || all.is_empty())) { &self.slots } else { &[] }
+    }
+
     /// Takes over what the controller knows about the members of other sites.
     pub(crate) fn set_remote(
         &mut self,
@@ -85,4 +94,28 @@ fn only_a_change_wakes_the_watchers() {
     assert!(!watcher.has_changed().unwrap());
     assert!(!update(&topology, |now| now.anonymous = true).anonymous);
     assert!(watcher.has_changed().unwrap() && watcher.borrow().anonymous);
+}
+
+#[test]
+fn members_are_exposed_while_another_site_may_need_them() {
+    let names =
+        |text: &str| text.split_whitespace().map(|name| SiteName::new(name).unwrap()).collect::<Vec<_>>();
+    let slot = |site| Slot { site, ordinal: 0, zone: quorate_core::federation::layout::default_zone() };
+    let slots = |text| names(text).into_iter().map(slot).collect();
+    for (sites, members, new, exposed) in [
+        ("east", "east", false, false),
+        ("east", "", false, true),
+        ("", "east", false, true),
+        ("east west", "east", true, true),
+        ("east", "east west", true, true),
+    ] {
+        let now = Topology {
+            sites: Some(names(sites)),
+            all: Some(slots(members)),
+            slots: slots("east"),
+            ..Topology::default()
+        };
+        let found = [false, true].map(|before| !now.slots_to_expose(&names("east")[0], before).is_empty());
+        assert_eq!(found, [new, exposed], "{sites}; {members}");
+    }
 }

@@ -69,6 +69,9 @@ pub(crate) fn exposing(exposure: &Exposure, federation: &ObjectName, slot: &Slot
         ExposureMode::NodePort | ExposureMode::LoadBalancerPerMember => {
             Some(format!("{}-peer", slot.name(federation)))
         }
+        ExposureMode::Gateway => {
+            exposure.gateway.as_ref().map(|_| format!("{}{}", slot.name(federation), names::GATEWAY_SUFFIX))
+        }
         ExposureMode::SharedLoadBalancer => Some(format!("{federation}-peers")),
     }
 }
@@ -82,13 +85,40 @@ pub(crate) fn services(owner: &Owner<'_>, exposure: &Exposure, slots: &[Slot]) -
             found.entry(service).or_default().push(slot);
         }
     }
-    found.into_iter().map(|(service, slots)| exposes(owner, exposure, service, &slots)).collect()
+    let fallback = exposure.mode == ExposureMode::Gateway
+        && exposure.clients == ClientScope::Federation
+        && !found.is_empty();
+    let members = found.into_iter().map(|(service, slots)| exposes(owner, exposure, service, &slots));
+    members.chain(fallback.then(|| remote_clients(owner))).collect()
+}
+
+/// Where a gateway sends applications that ask for the client Service. Unlike that one it never leads to another site.
+fn remote_clients(owner: &Owner<'_>) -> Service {
+    let name = &owner.federation.name;
+    let mut labels = names::labels(name);
+    labels.insert(names::KIND.to_owned(), names::EXPOSURE.to_owned());
+    let port = ServicePort {
+        name: Some("remote".to_owned()),
+        port: port::MEMBER.client.into(),
+        target_port: Some(IntOrString::Int(port::REMOTE.into())),
+        protocol: Some("TCP".to_owned()),
+        ..ServicePort::default()
+    };
+    Service {
+        metadata: owner.metadata(names::clients(name) + names::GATEWAY_SUFFIX, labels),
+        spec: Some(super::service::cluster_ip(super::service::serving(name), vec![port])),
+        ..Service::default()
+    }
 }
 
 fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Slot]) -> Service {
     let name = &owner.federation.name;
     let shared = exposure.mode == ExposureMode::SharedLoadBalancer;
-    let balanced = exposure.mode != ExposureMode::NodePort;
+    let (kind, balanced) = match exposure.mode {
+        ExposureMode::Gateway => ("ClusterIP", false),
+        ExposureMode::NodePort => ("NodePort", false),
+        _ => ("LoadBalancer", true),
+    };
     // The labels that identify the Service take precedence.
     let mut labels = exposure.labels.clone();
     labels.extend(names::labels(name));
@@ -107,7 +137,7 @@ fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Sl
     let ports =
         slots.iter().flat_map(|slot| Port::of(exposure).iter().map(move |exposed| port(slot, exposed)));
     let spec = ServiceSpec {
-        type_: Some(if balanced { "LoadBalancer" } else { "NodePort" }.to_owned()),
+        type_: Some(kind.to_owned()),
         selector: Some(selector),
         ports: Some(ports.collect()),
         // Peers connect to a joining member before it is ready.
@@ -116,7 +146,10 @@ fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Sl
         load_balancer_class: exposure.load_balancer_class.clone().filter(|_| balanced),
         load_balancer_source_ranges: (balanced && !exposure.load_balancer_source_ranges.is_empty())
             .then(|| exposure.load_balancer_source_ranges.clone()),
-        external_traffic_policy: exposure.external_traffic_policy.map(|policy| format!("{policy:?}")),
+        external_traffic_policy: exposure
+            .external_traffic_policy
+            .filter(|_| exposure.mode != ExposureMode::Gateway)
+            .map(|policy| format!("{policy:?}")),
         ..ServiceSpec::default()
     };
     let mut metadata = owner.metadata(service, labels);

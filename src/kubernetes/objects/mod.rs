@@ -6,6 +6,7 @@ mod expose;
 mod job;
 pub(crate) mod paths;
 mod policy;
+pub(crate) mod route;
 mod secret;
 mod service;
 pub(crate) mod set;

@@ -42,9 +42,13 @@ pub(crate) fn members(owner: &Owner<'_>, peers: &[String], section: &Kubernetes)
         ip_block: Some(IPBlock { cidr: cidr.clone(), except: None }),
         ..NetworkPolicyPeer::default()
     };
+    let gateway = section.exposure.gateway.iter().map(|gateway| {
+        let home = gateway.parent_ref.as_ref().map_or(section.namespace.as_str(), |parent| &parent.namespace);
+        namespace(selector([("kubernetes.io/metadata.name", home)]))
+    });
     let sites = match peers {
         [] => Vec::new(),
-        some => some.iter().map(block).chain([pods(members.clone())]).collect(),
+        some => some.iter().map(block).chain([pods(members.clone())]).chain(gateway).collect(),
     };
     let client = NetworkPolicyPeer {
         namespace_selector: Some(LabelSelector::default()),

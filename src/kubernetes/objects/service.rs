@@ -26,7 +26,7 @@ fn ports(ports: impl IntoIterator<Item = (&'static str, u16)>) -> Vec<ServicePor
     ports.into_iter().map(port).collect()
 }
 
-fn cluster_ip(selector: BTreeMap<String, String>, ports: Vec<ServicePort>) -> ServiceSpec {
+pub(super) fn cluster_ip(selector: BTreeMap<String, String>, ports: Vec<ServicePort>) -> ServiceSpec {
     ServiceSpec {
         type_: Some("ClusterIP".to_owned()),
         selector: Some(selector),
@@ -53,7 +53,7 @@ pub(super) fn members(federation: &ObjectName) -> BTreeMap<String, String> {
 }
 
 /// The selector for the pods that clients are routed to.
-fn serving(federation: &ObjectName) -> BTreeMap<String, String> {
+pub(super) fn serving(federation: &ObjectName) -> BTreeMap<String, String> {
     let mut selector = members(federation);
     selector.insert(names::COMPONENT.to_owned(), names::SERVING.to_owned());
     selector

@@ -212,7 +212,7 @@ fn a_remote_member_has_a_name_and_a_slice_for_each_port_and_family() {
     let addresses = ["10.99.0.21:30001", "10.99.0.22:30001", "192.0.2.1:2380", "[2001:db8::1]:2380"];
     let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
     let clients = vec!["10.99.0.21:30002".parse().unwrap()];
-    let endpoint = MemberEndpoint { slot: slot("west", 0, None), seq: 3, addresses, clients };
+    let endpoint = MemberEndpoint { gateway: false, slot: slot("west", 0, None), seq: 3, addresses, clients };
     insta::assert_snapshot!("alias", text(&alias_service(&owner, &endpoint)));
     insta::assert_snapshot!("slices", text(&alias_slices(&owner, &endpoint)));
     insta::assert_snapshot!("fallback", text(&fallback_slices(&owner, &endpoint)));

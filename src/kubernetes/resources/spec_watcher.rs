@@ -24,7 +24,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::events::Events;
 use super::status::{Observed, Request, StatusWriter, finalizer};
-use crate::client::resource;
+use crate::client::{dynamic_apis, resource};
 use crate::members::{MemberObjects, orphans};
 use crate::names;
 use crate::watch::cache::ClusterCache;
@@ -156,15 +156,7 @@ impl SpecWatcher {
 
     /// Watches the namespaces of the configuration until dropped.
     pub(crate) async fn watch(&self, section: &Kubernetes) {
-        let resource = resource();
-        let apis: Vec<Api<DynamicObject>> = if section.watch.is_empty() {
-            vec![Api::all_with(self.client.clone(), &resource)]
-        } else {
-            let one = |namespace: &ObjectName| {
-                Api::namespaced_with(self.client.clone(), namespace.as_str(), &resource)
-            };
-            section.watch.iter().map(one).collect()
-        };
+        let apis = dynamic_apis(&self.client, section, &resource());
         futures::future::join_all(apis.into_iter().map(|api| self.follow(api))).await;
     }
 

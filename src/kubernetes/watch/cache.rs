@@ -1,9 +1,12 @@
 //! The pods, nodes and Services that the federations of this site read, kept current by watches.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::{Client, ResourceExt as _};
+use parking_lot::Mutex;
+use quorate_agent::dns::Dns;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::{FederationKey, Slot};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -31,6 +34,10 @@ pub(crate) struct ClusterCache {
     pub(crate) services: Index<Service>,
     pub(crate) pods: Index<Pod>,
     pub(crate) nodes: Index<Node>,
+    /// The addresses of this site's gateway, once it has served.
+    pub(crate) gateway: Arc<Mutex<Vec<SocketAddr>>>,
+    /// Resolves the host names of load balancers.
+    pub(crate) dns: Arc<Dns>,
     refusals: Refusals,
     pub(crate) changes: Changes,
     permits: Arc<Semaphore>,
@@ -43,6 +50,8 @@ impl ClusterCache {
             services: Index::new(changes.clone()),
             pods: Index::new(changes.clone()),
             nodes: Index::new(changes.clone()),
+            gateway: Arc::default(),
+            dns: Arc::default(),
             refusals: Refusals::new(changes.clone()),
             changes,
             permits: Arc::new(Semaphore::new(AT_ONCE)),

@@ -18,7 +18,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::{NamespaceResourceScope, Resource as _};
 use kube::Client;
-use kube::api::{Api, PartialObjectMeta};
+use kube::api::{Api, DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher;
 use parking_lot::Mutex;
 use quorate_agent::registry::Registry;
@@ -31,6 +31,7 @@ use self::objects::{ObjectKey, Objects, Strayed};
 use self::schedule::{Object, Schedule};
 use super::index::PAGE;
 use crate::names;
+use crate::objects::route;
 use crate::watch::events_of;
 
 /// The sleep while no reconcile is scheduled.
@@ -110,6 +111,12 @@ impl Healing {
         if section.network_policy {
             all.push(self.kind::<NetworkPolicy>(client, section, ""));
         }
+        if let Some((resource, _)) = route::resource(&section.exposure) {
+            let config = watcher::Config::default().labels(&ours("")).page_size(PAGE);
+            let apis =
+                crate::client::dynamic_apis::<PartialObjectMeta<DynamicObject>>(client, section, &resource);
+            all.extend(apis.into_iter().map(|api| self.one(route::KIND, api, config.clone()).boxed()));
+        }
         future::join_all(all).await;
     }
 
@@ -125,19 +132,13 @@ impl Healing {
     {
         let config = watcher::Config::default().labels(&ours(more)).page_size(PAGE);
         let apis = crate::client::apis::<PartialObjectMeta<K>>(client, section).into_iter();
-        let all: Vec<_> = apis.map(|(_, api)| self.one(api, config.clone())).collect();
+        let all: Vec<_> = apis.map(|(_, api)| self.one(K::KIND, api, config.clone())).collect();
         future::join_all(all).map(drop).boxed()
     }
 
-    async fn one<K>(&self, api: Api<PartialObjectMeta<K>>, config: watcher::Config)
+    async fn one<K>(&self, kind: &'static str, api: Api<PartialObjectMeta<K>>, config: watcher::Config)
     where
-        K: k8s_openapi::Resource
-            + kube::Resource<DynamicType = ()>
-            + Clone
-            + std::fmt::Debug
-            + Send
-            + Sync
-            + 'static,
+        K: kube::Resource + Clone + std::fmt::Debug + Send + Sync + 'static,
     {
         let (mut events, mut objects) =
             (events_of(api, config, "deleted objects are restored later"), Objects::default());
@@ -154,7 +155,7 @@ impl Healing {
                 watcher::Event::InitDone => objects.list_ends(),
             };
             for strayed in strayed {
-                self.strayed(K::KIND, strayed);
+                self.strayed(kind, strayed);
             }
         }
     }
