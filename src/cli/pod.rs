@@ -2,7 +2,7 @@
 //! access. This opens no port and needs only kubectl and its kubeconfig.
 
 use std::fmt;
-use std::process::{ExitCode, Stdio};
+use std::process::{ExitCode, Output, Stdio};
 
 use hyper::body::Bytes;
 use quorate_core::federation::spec::RestoreSpec;
@@ -68,7 +68,22 @@ impl Pod {
 
     /// Runs `kubectl apply` on an object, which contains its namespace.
     pub(crate) async fn apply(&self, object: &str) -> Result<(), Failure> {
-        self.kubectl(&["apply", "-f", "-"], object.as_bytes()).await.map(drop)
+        self.kubectl(&["apply", "-f", "-"], object.as_bytes()).await.map(drop).map_err(|failure| {
+            let absent = ["namespaces \"", "NotFound"].iter().all(|text| failure.to_string().contains(text));
+            if absent { failure.hint("--create-namespace creates the namespace") } else { failure }
+        })
+    }
+
+    /// Creates a namespace unless it exists; returns whether it is new.
+    pub(crate) async fn create_namespace(&self, name: &str) -> Result<bool, Failure> {
+        let new = self
+            .kubectl(&["get", "namespace", name, "--ignore-not-found", "--output=name"], b"")
+            .await?
+            .is_empty();
+        if new {
+            self.kubectl(&["create", "namespace", name], b"").await?;
+        }
+        Ok(new)
     }
 
     /// Sets or removes `spec.restore` of a `FederatedEtcd`, and changes nothing else of it.
@@ -132,14 +147,7 @@ impl Pod {
     }
 
     async fn kubectl(&self, args: &[&str], input: &[u8]) -> Result<Vec<u8>, Failure> {
-        let mut command = self.command(args);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(missing)?;
-        if let Some(mut stdin) = child.stdin.take() {
-            // If kubectl does not read its input, its stderr contains the reason.
-            let _ = stdin.write_all(input).await;
-        }
-        let output = child.wait_with_output().await?;
+        let output = output_of(self.command(args), input).await.map_err(missing)?;
         if output.status.success() {
             return Ok(output.stdout);
         }
@@ -148,6 +156,16 @@ impl Pod {
         Err(Failure::message(Exit::Unreachable, message)
             .hint("`kubectl config get-contexts` lists contexts; --agents names the namespace and release of the agents"))
     }
+}
+
+/// Runs a program with this input, and collects its output.
+pub(crate) async fn output_of(mut command: Command, input: &[u8]) -> std::io::Result<Output> {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    if let Some(mut stdin) = child.stdin.take() {
+        // If it does not read its input, its stderr contains the reason.
+        let _ = stdin.write_all(input).await;
+    }
+    child.wait_with_output().await
 }
 
 fn missing(error: std::io::Error) -> Failure {

@@ -128,7 +128,7 @@ impl Active {
         let beside = async {
             mesh_service::route_here(&self.client, &self.section, &self.config, &renewed).await;
             let led = mesh_service::route_loop(&self.client, &self.section, &self.config, &renewed);
-            let trust = site::trust(self.client.clone(), self.section.clone(), pki, &self.config.peers);
+            let trust = site::trust(self.client.clone(), self.section.clone(), pki, &self.config);
             let trust = futures::future::join(
                 trust,
                 Box::pin(locations::store(&self.client, &self.section, &self.config)),

@@ -144,7 +144,7 @@ fn unpack(state: &Path, secret: &Secret) -> Result<(), Fault> {
 
 /// Publishes the site's roots for connections with other sites, and trusts the roots of others as they are added: from
 /// the chart's values (a folder) and from ConfigMaps (`kubectl quorate mesh connect`). Never ends.
-pub(crate) async fn trust(client: Client, section: Kubernetes, pki: SitePki, peers: &[Peer]) {
+pub(crate) async fn trust(client: Client, section: Kubernetes, pki: SitePki, config: &SiteConfig) {
     let secret = SiteSecret::new(&client, &section);
     let maps: Api<ConfigMap> = Api::namespaced(client, section.namespace.as_str());
     let (mut shown, mut announced, failing) = (None, None, Failing::default());
@@ -152,7 +152,7 @@ pub(crate) async fn trust(client: Client, section: Kubernetes, pki: SitePki, pee
     loop {
         let roots = pki.roots().ok();
         if shown.is_none() || shown != roots {
-            shown = match show(&maps, &section, &pki).await {
+            shown = match show(&maps, &section, &pki, config).await {
                 Ok(()) => {
                     if failing.is_over() {
                         tracing::info!("roots of this site published");
@@ -172,7 +172,7 @@ pub(crate) async fn trust(client: Client, section: Kubernetes, pki: SitePki, pee
             announced = secret.announced().await.ok();
         }
         let problems = match &announced {
-            Some(announced) => update_trust(&maps, &section, &pki, announced, peers).await,
+            Some(announced) => update_trust(&maps, &section, &pki, announced, &config.peers).await,
             None => vec![format!("Secret {} cannot be read", secret_name(&section))],
         };
         let learned = client_roots(&pki);
@@ -300,7 +300,12 @@ async fn remember(
     maps.patch(&name, &parameters, &Patch::Apply(map)).await.map(drop).map_err(|error| fault(&error))
 }
 
-async fn show(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Result<(), Fault> {
+async fn show(
+    maps: &Api<ConfigMap>,
+    section: &Kubernetes,
+    pki: &SitePki,
+    config: &SiteConfig,
+) -> Result<(), Fault> {
     let roots = pki.roots().map_err(|error| Fault::from_error(&error))?;
     let text = serde_json::to_string_pretty(&roots).map_err(|error| Fault::from_error(&error))?;
     let mut map = json!({
@@ -309,7 +314,8 @@ async fn show(maps: &Api<ConfigMap>, section: &Kubernetes, pki: &SitePki) -> Res
             "name": bundle_name(section),
             "labels": {names::MANAGED_BY: names::QUORATE, names::KIND: "bundle"},
         },
-        "data": {format!("{}.json", pki.site()): text},
+        // It outlives the release, and `mesh install` must give the next one the same identity.
+        "data": {format!("{}.json", pki.site()): text, "mesh": config.mesh, "trustDomain": config.trust_domain},
     });
     // For `kubectl quorate mesh connect`, which finds earlier roots in other clusters.
     if let Some(announced) = pki.ring().ok().flatten().and_then(|ring| ring.announced().ok()) {

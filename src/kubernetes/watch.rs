@@ -3,7 +3,7 @@
 pub(crate) mod cache;
 pub(crate) mod healing;
 pub mod index;
-pub(crate) mod pod_problems;
+pub mod pod_problems;
 pub(crate) mod record_watch;
 mod refusals;
 

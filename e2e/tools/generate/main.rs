@@ -287,6 +287,7 @@ fn kind(field: &Value) -> String {
         Some("integer") => "number",
         Some("boolean") => "true or false",
         Some("array") => "list",
+        None if schema["x-kubernetes-int-or-string"] == true => "number or text",
         Some(_) | None => "object",
     };
     match field.get("items") {

@@ -36,6 +36,7 @@ Examples:
   $ quorate apply -f main.yaml --context east --context west --context north   # in all of these Kubernetes clusters
 
 Exit codes: 3 if a rule refuses the change, 5 after a timeout; see `quorate --help` for the others.")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct Args {
     /// YAML with FederatedEtcd objects; - for stdin
     #[arg(short, long, value_name = "FILE")]
@@ -49,6 +50,9 @@ pub(super) struct Args {
     /// Write the file even if a rule refuses a step of its plan; that step is still not taken
     #[arg(long)]
     even_if_refused: bool,
+    /// Create the namespace in each Kubernetes cluster that does not have it
+    #[arg(long, requires = "contexts")]
+    create_namespace: bool,
     #[command(flatten)]
     waiting: WaitArgs,
     /// Output format
@@ -71,7 +75,7 @@ pub(super) struct WaitArgs {
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { file, dry_run, yes, even_if_refused, waiting, output, target } = args;
+    let Args { file, dry_run, yes, even_if_refused, create_namespace, waiting, output, target } = args;
     let clients = target.clients()?;
     // Any agent knows all sites.
     let Some(client) = clients.first() else { return Ok(ExitCode::SUCCESS) };
@@ -86,7 +90,22 @@ pub(super) async fn run(args: Args) -> Outcome {
         let hint = "change the file as the plan says; --even-if-refused writes it anyway, and the refused step waits";
         return Err(Failure::message(Exit::Unsafe, message).hint(hint));
     }
-    let done = if dry_run { Done::default() } else { put(client, &previews, yes, output, waiting).await? };
+    let creates = create_namespace && !dry_run && changes().next().is_some();
+    if creates {
+        confirm(yes, output)?;
+        for preview in changes() {
+            let pods = clients.iter().filter_map(Client::pod);
+            futures::future::try_join_all(
+                pods.map(|pod| pod.create_namespace(preview.key.namespace.as_str())),
+            )
+            .await?;
+        }
+    }
+    let done = if dry_run {
+        Done::default()
+    } else {
+        put(client, &previews, yes || creates, output, waiting).await?
+    };
     match output {
         Plain::Table => print(&done.text()),
         Plain::Json | Plain::Yaml => {

@@ -21,9 +21,17 @@ impl Entrance {
     pub fn of_service(service: &Value, nodes: &Value) -> Option<Self> {
         let (hosts, field) = if service["spec"]["type"] == "NodePort" {
             let nodes: Vec<Node> = serde_json::from_value(nodes.clone()).unwrap_or_default();
-            (super::exposure::few(&nodes.iter().collect::<Vec<_>>()).iter().map(ToString::to_string).collect(), "nodePort")
+            (
+                super::exposure::few(&nodes.iter().collect::<Vec<_>>())
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect(),
+                "nodePort",
+            )
         } else {
-            let host = |ingress: &Value| ["ip", "hostname"].iter().find_map(|field| Some(ingress[field].as_str()?.to_owned()));
+            let host = |ingress: &Value| {
+                ["ip", "hostname"].iter().find_map(|field| Some(ingress[field].as_str()?.to_owned()))
+            };
             (items(&service["status"]["loadBalancer"]["ingress"]).filter_map(host).collect(), "port")
         };
         Some(Self { hosts, port: service["spec"]["ports"][0][field].as_u64()?.try_into().ok()? })
@@ -31,8 +39,10 @@ impl Entrance {
 
     /// That of a listener of a `Gateway`; none unless it passes TLS through.
     pub fn of_listener(gateway: &Value, name: &str) -> Option<Self> {
-        let listener = items(&gateway["spec"]["listeners"]).find(|listener| listener["name"] == name && listener["tls"]["mode"] == "Passthrough")?;
-        let hosts = items(&gateway["status"]["addresses"]).filter_map(|address| Some(address["value"].as_str()?.to_owned()));
+        let listener = items(&gateway["spec"]["listeners"])
+            .find(|listener| listener["name"] == name && listener["tls"]["mode"] == "Passthrough")?;
+        let hosts = items(&gateway["status"]["addresses"])
+            .filter_map(|address| Some(address["value"].as_str()?.to_owned()));
         Some(Self { hosts: hosts.collect(), port: listener["port"].as_u64()?.try_into().ok()? })
     }
 
@@ -55,15 +65,18 @@ fn each_kind_of_object_names_its_endpoint() {
     let nodes = json!([{"status": {"conditions": [{"type": "Ready", "status": "True"}], "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}]}}]);
     let service = |kind, ingress| {
         let spec = json!({"type": kind, "ports": [{"port": 8443, "nodePort": 30001}]});
-        Entrance::of_service(&json!({"spec": spec, "status": {"loadBalancer": {"ingress": ingress}}}), &nodes).unwrap()
+        Entrance::of_service(&json!({"spec": spec, "status": {"loadBalancer": {"ingress": ingress}}}), &nodes)
+            .unwrap()
     };
     assert_eq!(service("LoadBalancer", json!([])).endpoint(), None);
     assert_eq!(service("LoadBalancer", json!([{"ip": "fd00::1"}])).endpoint().unwrap(), "[fd00::1]:8443");
     assert_eq!(service("LoadBalancer", json!([{"hostname": "lb.test"}])).endpoint().unwrap(), "lb.test:8443");
     assert_eq!(service("NodePort", json!([])).endpoint().unwrap(), "10.0.0.1:30001");
     assert_eq!(service("ClusterIP", json!([])).at(Some("nat.test")).endpoint().unwrap(), "nat.test:8443");
-    let listeners = ["Terminate", "Passthrough"].map(|mode| json!({"name": mode, "port": 443, "tls": {"mode": mode}}));
-    let gateway = json!({"spec": {"listeners": listeners}, "status": {"addresses": [{"value": "192.0.2.1"}]}});
+    let listeners =
+        ["Terminate", "Passthrough"].map(|mode| json!({"name": mode, "port": 443, "tls": {"mode": mode}}));
+    let gateway =
+        json!({"spec": {"listeners": listeners}, "status": {"addresses": [{"value": "192.0.2.1"}]}});
     assert_eq!(Entrance::of_listener(&gateway, "Terminate"), None);
     assert_eq!(Entrance::of_listener(&gateway, "Passthrough").unwrap().endpoint().unwrap(), "192.0.2.1:443");
 }

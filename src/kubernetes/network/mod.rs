@@ -2,7 +2,8 @@
 
 pub(crate) mod client_access;
 pub(crate) mod client_secret;
-mod exposure;
+pub mod entrance;
+pub(crate) mod exposure;
 pub(crate) mod gateway_address;
 pub(crate) mod peer_routing;
 pub(crate) mod topology;

@@ -57,6 +57,11 @@ fn stuck(container: &ContainerStatus) -> Option<String> {
     Some(format!("container {} is in {reason}: {message}", container.name))
 }
 
+/// What keeps a pod from running, from its JSON.
+pub fn of_json(pod: &serde_json::Value) -> Option<String> {
+    of(&serde_json::from_value(pod.clone()).ok()?)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -170,16 +170,21 @@ impl SitePki {
     /// are to trust exactly that one, whichever CA is above it.
     pub fn take_roots(state_dir: &Path, from: &Path) -> Result<(), Error> {
         const END: &str = "-----END CERTIFICATE-----";
+        Self::check_roots(from)?;
         for root in Root::ALL {
             let [given, own] =
                 [from, &state_dir.join("pki")].map(|folder| Pair::at(folder, root.file_name()));
-            Authority::load(&given)?;
             let chain = String::from_utf8_lossy(&pem::read(&given.cert)?).into_owned();
             let first = chain.find(END).map_or(chain.as_str(), |end| &chain[..end + END.len()]);
             durable::write_file(&own.key, &pem::read(&given.key)?, durable::PRIVATE)?;
             durable::write_file(&own.cert, format!("{first}\n").as_bytes(), durable::PUBLIC)?;
         }
         unscoped::none(&state_dir.join("pki"))
+    }
+
+    /// Checks that a folder has the roots for [`Self::take_roots`], each with its key.
+    pub fn check_roots(folder: &Path) -> Result<(), Error> {
+        Root::ALL.iter().try_for_each(|root| Authority::load(&Pair::at(folder, root.file_name())).map(drop))
     }
 
     /// Opens the roots that `init` created.

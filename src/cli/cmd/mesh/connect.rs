@@ -94,7 +94,7 @@ fn report(introductions: &[Introduction], dry_run: bool, form: Plain) -> Result<
     Ok(())
 }
 
-fn failure(error: Error) -> Failure {
+pub(super) fn failure(error: Error) -> Failure {
     let (exit, hint) = match &error {
         Error::Kubeconfig(_) => return Failure::new(Exit::Usage, error),
         Error::Request { .. } => return Failure::new(Exit::Unreachable, error),

@@ -52,13 +52,16 @@ pub(super) struct Args {
     /// Configuration file to create
     #[arg(long, value_name = "FILE", default_value = "/etc/quorate/quorate.yaml")]
     config: PathBuf,
+    /// Folder with roots that your own authority has signed: agent-ca, peer-ca and client-ca, each with .crt and .key
+    #[arg(long, value_name = "DIR")]
+    roots: Option<PathBuf>,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
-    let Args { site, trust_domain, address, mesh, state_dir, manifests, config, output } = args;
+    let Args { site, trust_domain, address, mesh, state_dir, manifests, config, roots, output } = args;
     if config.exists() {
         let message = format!("{} already exists; it is not replaced", config.display());
         return Err(
@@ -73,9 +76,21 @@ pub(super) fn run(args: &Args) -> Outcome {
     let text = configuration(args, &mesh);
     // Validates the configuration before anything is created.
     config::parse(&text).map_err(|error| Failure::new(Exit::Usage, error))?;
+    if let Some(roots) = roots {
+        if state_dir.join("pki").exists() {
+            let message = format!("{} has roots already; they are not replaced", state_dir.display());
+            return Err(
+                Failure::message(Exit::Unsafe, message).hint("leave out --roots, or use another --state-dir")
+            );
+        }
+        SitePki::check_roots(roots).map_err(|error| Failure::new(Exit::Usage, error))?;
+    }
 
     let fixed = SiteIdentity { site: site.clone(), mesh: mesh.clone(), trust_domain: trust_domain.clone() };
     let folder = StateFolder::open(state_dir, &fixed).map_err(|error| Failure::new(Exit::Unsafe, error))?;
+    if let Some(roots) = roots {
+        SitePki::take_roots(state_dir, roots).map_err(|error| Failure::new(Exit::Usage, error))?;
+    }
     SitePki::init(state_dir, site.as_str(), trust_domain)
         .map_err(|error| Failure::new(Exit::Usage, error))?;
     drop(folder);
@@ -104,12 +119,13 @@ pub(super) fn run(args: &Args) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-fn new_mesh() -> String {
+pub(super) fn new_mesh() -> String {
     uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
 fn configuration(args: &Args, mesh: &str) -> String {
-    let Args { site, trust_domain, address, mesh: _, state_dir, manifests, config: _, output: _ } = args;
+    let Args { site, trust_domain, address, mesh: _, state_dir, manifests, config: _, roots: _, output: _ } =
+        args;
     let (state_dir, manifests) = (state_dir.display().to_string(), manifests.display().to_string());
     format!(
         "\
@@ -169,6 +185,7 @@ mod tests {
             state_dir: folder.path().join("state"),
             manifests: folder.path().join("federations"),
             config: folder.path().join(config),
+            roots: None,
             output: Plain::Table,
         };
         run(&args("east", "quorate.yaml")).unwrap();

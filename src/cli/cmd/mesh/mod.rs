@@ -1,17 +1,21 @@
-//! `quorate mesh`: sets up a mesh without cert-manager.
+//! `quorate mesh`: sets up and changes a mesh.
 
 mod connect;
 mod init;
+mod install;
 mod invite;
 
 use clap::Subcommand;
 
 use super::Outcome;
 
-/// Set up the mesh: root certificates, and trust between sites
+/// Set up the mesh: agents in Kubernetes clusters, root certificates, and trust between sites
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A mesh of two sites:
+A mesh of three Kubernetes clusters:
+  $ quorate mesh install --context east --context west --context north
+
+A mesh of two machines:
   east$ quorate mesh init --site east --trust-domain example.com --address 10.0.1.1
   west$ quorate mesh init --site west --trust-domain example.com --address 10.0.2.1 --mesh <id that east printed>
   east$ quorate mesh invite --config /etc/quorate/quorate.yaml
@@ -23,6 +27,9 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Sub {
+    Install(install::Install),
+    Add(install::Add),
+    Remove(install::Remove),
     Init(init::Args),
     Connect(connect::Args),
     Invite(invite::Invite),
@@ -32,6 +39,9 @@ enum Sub {
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { command } = args;
     match command {
+        Sub::Install(args) => Box::pin(install::install(args)).await,
+        Sub::Add(args) => Box::pin(install::add(args)).await,
+        Sub::Remove(args) => Box::pin(install::remove(args)).await,
         Sub::Init(args) => init::run(&args),
         Sub::Connect(args) => connect::run(args).await,
         Sub::Invite(args) => invite::invite(args).await,

@@ -1,0 +1,113 @@
+//! The command lines of `mesh install`, `mesh add` and `mesh remove`.
+
+use std::path::PathBuf;
+
+use quorate_core::id::{ObjectName, SiteName};
+
+use crate::output::Plain;
+
+/// Install or upgrade quorate in Kubernetes clusters, and connect them
+///
+/// It finds zones and addresses, and checks rights, storage classes, images and load balancers before it installs anything. Then it
+/// installs the Helm releases quorate-crds and quorate, exchanges root certificates, and waits until all agents reach each other.
+/// It needs kubectl and helm. It can be repeated: existing releases keep their values.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  $ quorate mesh install --context east --context west --context north
+  $ quorate mesh install --context east=gke_shop_europe-west1_prod          # one cluster, named east
+  $ quorate mesh install --context east --context west -f all.yaml -f west=west.yaml --set members.storage.size=20Gi
+  $ quorate mesh install --context east --context west --set mesh.exposure.mode=Gateway   # change an existing mesh
+  $ quorate mesh install --context east --context west --output-dir quorate  # for Git")]
+pub(in crate::cmd::mesh) struct Install {
+    /// Context of a cluster; repeat it for each. Without NAME a new cluster is named after the last part of its context
+    #[arg(long = "context", value_name = "[NAME=]CONTEXT", required = true)]
+    pub(super) contexts: Vec<String>,
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+/// Add a Kubernetes cluster to a mesh
+///
+/// The new cluster gets the values of the first --via, with --values and --set on top. The other clusters get it as a peer, which
+/// restarts their agents but no member.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  $ quorate mesh add --context south --via east
+  $ quorate mesh add --context south=prod-4 --via prod-1 --via prod-2 --via prod-3")]
+pub(in crate::cmd::mesh) struct Add {
+    /// Context of the new cluster
+    #[arg(long, value_name = "[NAME=]CONTEXT")]
+    pub(super) context: String,
+    #[command(flatten)]
+    pub(super) mesh: Via,
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+/// Remove a Kubernetes cluster from a mesh: the others no longer trust it
+///
+/// It refuses while a federation of the other clusters still names that one or has a member there. The cluster itself is not
+/// changed, and need not exist any more.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  $ quorate mesh remove north --via east")]
+pub(in crate::cmd::mesh) struct Remove {
+    /// Name of the cluster in the mesh
+    pub(super) site: SiteName,
+    #[command(flatten)]
+    pub(super) mesh: Via,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Via {
+    /// Context of a cluster that stays in the mesh; repeat it for each further one whose context differs from its name
+    #[arg(long, value_name = "CONTEXT", required = true)]
+    pub(super) via: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Settings {
+    /// File with values of the chart; with NAME only for that cluster. Repeat it for several
+    #[arg(short = 'f', long, value_name = "[NAME=]FILE")]
+    pub(super) values: Vec<String>,
+    /// One value of the chart, a list as [a, b]; it takes precedence over the files. Repeat it for several
+    #[arg(long, value_name = "PATH=VALUE")]
+    pub(super) set: Vec<String>,
+    /// For clusters that get a gateway: the replicas of the chart, or a gateway of the Gateway API [default: the one that suits, else chart]
+    #[arg(long, value_name = "chart|NAMESPACE/NAME")]
+    pub(super) gateway: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Common {
+    /// Namespace of the agents
+    #[arg(short, long, value_name = "NAMESPACE", default_value = "quorate-system")]
+    pub(super) namespace: ObjectName,
+    /// Name of the Helm release
+    #[arg(long, value_name = "NAME", default_value = "quorate")]
+    pub(super) release: ObjectName,
+    /// Change no cluster, and write charts and values to this folder. Repeat it when the agents run, to add their roots and addresses
+    #[arg(long, value_name = "DIR")]
+    pub(super) output_dir: Option<PathBuf>,
+    /// Change nothing, and make only the checks that need no change
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Do not check rights, storage classes and images
+    #[arg(long)]
+    pub(super) skip_checks: bool,
+    /// Time limit of each wait
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    pub(super) timeout: u64,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Plain,
+}

@@ -1,0 +1,258 @@
+//! `kubectl quorate mesh install`, `add` and `remove`: the Helm releases of all clusters of a mesh, changed together.
+
+mod args;
+mod charts;
+mod checks;
+mod cluster;
+mod folder;
+mod overrides;
+mod progress;
+mod report;
+mod rollout;
+mod site;
+#[cfg(test)]
+mod tests;
+mod trial;
+mod values;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tempfile::TempDir;
+
+pub(super) use self::args::{Add, Install, Remove};
+use self::args::{Common, Settings};
+use self::cluster::{Cluster, items, text};
+use self::overrides::Overrides;
+use self::progress::Progress;
+use self::site::Site;
+use self::values::Request;
+use crate::cmd::Outcome;
+use crate::cmd::status::inactive;
+use crate::cmd::target::full_name;
+use crate::failure::{Exit, Failure};
+use crate::output::print;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) async fn install(Install { contexts, settings, common }: Install) -> Outcome {
+    let (request, installer) = (request(settings)?, Installer::new(common)?);
+    let sites = try_join_all(contexts.iter().map(|context| installer.read(context))).await?;
+    installer.change(sites, &request).await
+}
+
+pub(super) async fn add(Add { context, mesh, settings, common }: Add) -> Outcome {
+    let (mut request, installer) = (request(settings)?, Installer::new(common)?);
+    let new = installer.read(&context).await?;
+    let name = values::name_of(&new)?;
+    let mut sites = installer.read_mesh(&mesh.via, &name).await?;
+    for (only, _) in &mut request.overrides.0 {
+        only.get_or_insert_with(|| name.clone());
+    }
+    sites.push(new);
+    installer.change(sites, &request).await
+}
+
+pub(super) async fn remove(Remove { site: name, mesh, common }: Remove) -> Outcome {
+    let installer = Installer::new(common)?;
+    let sites = installer.read_mesh(&mesh.via, name.as_str()).await?;
+    // After an interrupted removal only its roots are left.
+    let mut known = values::absent(&sites, None).contains(name.as_str());
+    for site in &sites {
+        known |= trusted(site).await?.iter().any(|peer| peer == name.as_str());
+    }
+    if !known {
+        let names: Vec<_> = sites.iter().map(Site::name).collect();
+        return Err(Failure::message(Exit::Usage, format!("{name} is no cluster of this mesh"))
+            .hint(format!("it has {}", names.join(", "))));
+    }
+    installer.change(sites, &Request { removed: Some(name.to_string()), ..Request::default() }).await
+}
+
+fn request(Settings { values, set, gateway }: Settings) -> Result<Request, Failure> {
+    Ok(Request {
+        overrides: Overrides::new(&values, &set)?,
+        gateway,
+        new_id: super::init::new_mesh(),
+        removed: None,
+    })
+}
+
+/// The sites whose roots were copied to a cluster. With discovery its values need not list them.
+async fn trusted(site: &Site) -> Result<Vec<String>, Failure> {
+    let maps = site.cluster.get(&["configmaps", "--selector=quorate.dev/kind=peer-bundle"]).await?;
+    let files = items(&maps["items"]).filter_map(|map| map["data"].as_object()).flatten();
+    Ok(files.filter_map(|(file, _)| Some(file.strip_suffix(".json")?.to_owned())).collect())
+}
+
+/// Refuses while a federation of a site needs the `removed` one.
+async fn ensure_unused(site: &Site, removed: &str) -> Result<(), Failure> {
+    for status in site.cluster.agent(site.agents()).all().await?.iter().filter(|status| !inactive(status)) {
+        let need = match status.members.iter().find(|member| member.site == removed) {
+            Some(member) => format!("its member {} ({}) is there", member.name, member.id),
+            None if status.sites.iter().any(|site| site.name == removed) => {
+                "its spec names that cluster".to_owned()
+            }
+            None if status.conditions.is_empty() => "the agent has not examined it yet".to_owned(),
+            None => continue,
+        };
+        let message = format!(
+            "{removed} is not removed, because {} in {} may need it: {need}",
+            full_name(status),
+            site.name()
+        );
+        return Err(Failure::message(Exit::Unsafe, message).hint(format!(
+            "first apply that FederatedEtcd without {removed}; `quorate plan` shows what that waits for"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses two contexts that lead to one cluster, which would get two names.
+fn ensure_distinct(sites: &[Site]) -> Result<(), Failure> {
+    let node = |site: &Site| site.nodes[0]["metadata"]["uid"].as_str().map(str::to_owned);
+    for (number, one) in sites.iter().enumerate() {
+        if let Some(other) =
+            sites.iter().take(number).find(|other| node(one).is_some() && node(one) == node(other))
+        {
+            return Err(Failure::message(
+                Exit::Usage,
+                format!(
+                    "contexts {} and {} lead to the same cluster",
+                    other.cluster.context, one.cluster.context
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+struct Installer {
+    common: Common,
+    charts: TempDir,
+    progress: Progress,
+}
+
+impl Installer {
+    fn new(common: Common) -> Result<Self, Failure> {
+        let charts = tempfile::tempdir()?;
+        charts::unpack(charts.path())?;
+        Ok(Self { progress: Progress::start(Duration::from_secs(common.timeout)), common, charts })
+    }
+
+    async fn read(&self, context: &str) -> Result<Site, Failure> {
+        let Common { namespace, release, output_dir, .. } = &self.common;
+        let place = Cluster {
+            namespace: namespace.to_string(),
+            release: release.to_string(),
+            charts: self.charts.path().to_owned(),
+            ..Cluster::default()
+        };
+        let mut site = Site::read(&place, context).await?;
+        let numbers = |version: &str| {
+            version.split(['.', '-']).map_while(|part| part.parse::<u64>().ok()).collect::<Vec<_>>()
+        };
+        if let Some(newer) = site.version.as_ref().filter(|version| numbers(version) > numbers(VERSION)) {
+            return Err(Failure::message(
+                Exit::Unsafe,
+                format!("context {context} has quorate {newer}, and this is {VERSION}"),
+            )
+            .hint("use the newer program; `helm rollback` goes back on purpose"));
+        }
+        if let Some(folder) = output_dir {
+            site.installed = folder::load(folder, &values::name_of(&site)?)?.or(site.installed);
+        }
+        Ok(site)
+    }
+
+    /// Reads all clusters of an existing mesh but one. Those that `via` does not name have a context of their name.
+    async fn read_mesh(&self, via: &[String], except: &str) -> Result<Vec<Site>, Failure> {
+        let mut sites = try_join_all(via.iter().map(|context| self.read(context))).await?;
+        let mut others = values::absent(&sites, Some(except));
+        for site in sites.iter().filter(|site| {
+            site.installed
+                .as_ref()
+                .is_some_and(|values| !text(&values["mesh"]["discovery"]["srv"]).is_empty())
+        }) {
+            others.extend(
+                trusted(site)
+                    .await?
+                    .into_iter()
+                    .filter(|name| name != except && sites.iter().all(|site| site.name() != name)),
+            );
+        }
+        for name in others {
+            let hint = format!("name the context of cluster {name} with another --via");
+            sites.push(self.read(&format!("{name}={name}")).await.map_err(|failure| failure.hint(hint))?);
+        }
+        for site in &sites {
+            let Cluster { context, namespace, release, .. } = &site.cluster;
+            let (problem, hint) = match &site.version {
+                _ if site.installed.is_none() => (
+                    format!("has no release {release} in namespace {namespace}"),
+                    "--namespace and --release name another one; `mesh install` creates a mesh",
+                ),
+                _ if site.name() == except => {
+                    (format!("is cluster {except} itself"), "--via names the other clusters")
+                }
+                Some(version) if version != VERSION => (
+                    format!("has quorate {version}, and this is {VERSION}"),
+                    "upgrade the mesh first: `mesh install` with the contexts of all its clusters",
+                ),
+                _ => continue,
+            };
+            return Err(Failure::message(Exit::Usage, format!("context {context} {problem}")).hint(hint));
+        }
+        Ok(sites)
+    }
+
+    async fn change(self, mut sites: Vec<Site>, request: &Request) -> Outcome {
+        let (Self { common, progress, charts: _charts }, removed) = (self, request.removed.as_deref());
+        ensure_distinct(&sites)?;
+        values::plan(&mut sites, request)?;
+        progress.show("checking the clusters");
+        let examine = async |site: &mut Site| {
+            site.render().await?;
+            site.endpoint = site.read_endpoint().await?;
+            if let Some(removed) = removed {
+                ensure_unused(site, removed).await?;
+            }
+            if common.skip_checks {
+                Ok(Vec::new())
+            } else {
+                checks::problems(site, common.output_dir.is_none()).await
+            }
+        };
+        let problems = try_join_all(sites.iter_mut().map(examine)).await?.concat();
+        if !problems.is_empty() {
+            return Err(Failure::message(
+                Exit::Usage,
+                format!("nothing was changed:\n  {}", problems.join("\n  ")),
+            ));
+        }
+        if let Some(folder) = &common.output_dir {
+            values::set_peers(&mut sites, request);
+            folder::check(folder, &sites, values::absent(&sites, removed).first())?;
+            if !common.dry_run {
+                folder::store(folder, &sites, removed)?;
+            }
+        } else if !common.dry_run {
+            trial::run(&mut sites, !common.skip_checks && removed.is_none(), &progress).await?;
+            values::set_peers(&mut sites, request);
+            let first: Vec<_> = sites
+                .iter_mut()
+                .map(|site| values::first_stage(site).unwrap_or_else(|| site.values.clone()))
+                .collect();
+            let last: Vec<_> = sites.iter().map(|site| site.values.clone()).collect();
+            if first != last {
+                rollout::run(&sites, &first, removed, &progress).await?;
+                progress.done("the gateways work, so the members follow");
+            }
+            rollout::run(&sites, &last, removed, &progress).await?;
+        }
+        drop(progress);
+        print(&report::report(&sites, &common, removed)?);
+        Ok(ExitCode::SUCCESS)
+    }
+}
