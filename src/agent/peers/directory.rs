@@ -36,7 +36,7 @@ impl Directory {
         match durable::read(&self.config.state_dir.join(LOCATIONS), FORMAT) {
             Ok(last) => *self.mesh.locations.lock() = last.unwrap_or_default(),
             Err(error) => {
-                tracing::warn!(error = crate::chain(&error), "the last addresses of the peers are unknown")
+                tracing::warn!(error = crate::chain(&error), "the last addresses of the peers are unknown");
             }
         }
         self.update_peers();
@@ -78,7 +78,7 @@ impl Directory {
             match self.locate(&dns, discovery).await {
                 Ok(()) if failing.is_over() => tracing::info!("discovery works again"),
                 Err(error) if failing.is_new(&error.to_string()) => {
-                    tracing::warn!(%error, "discovery fails; the last addresses stay")
+                    tracing::warn!(%error, "discovery fails; the last addresses stay");
                 }
                 Ok(()) | Err(_) => {}
             }
@@ -98,12 +98,12 @@ impl Directory {
         for (host, port) in dns.targets(&discovery.name()).await? {
             match dns.addresses(&host, port).await {
                 Ok(all) if all.iter().any(permitted) => {
-                    targets.push(Target { host, addresses: all.into_iter().filter(permitted).collect() })
+                    targets.push(Target { host, addresses: all.into_iter().filter(permitted).collect() });
                 }
                 Ok(_) => {
                     result = Err(Fault::new(format!(
                         "{host} has no address within peerCIDRs and outside this host"
-                    )))
+                    )));
                 }
                 Err(error) => result = Err(error),
             }

@@ -111,7 +111,7 @@ mod tests {
                 rustls::ClientConnection::new(Arc::new(config), "Main.etcd.svc".try_into().unwrap()).unwrap();
             let ((mut client, mut gateway), mut bytes) = (pair().await, Vec::new());
             while tls.write_tls(&mut bytes).unwrap() > 0 {}
-            let send = async {
+            let write = async {
                 for part in bytes.chunks(segment) {
                     client.write_all(part).await.unwrap();
                     tokio::task::yield_now().await;
@@ -139,7 +139,7 @@ mod tests {
         tokio::try_join!(
             forward(front, back, sent[..10].to_vec()),
             echo,
-            send,
+            write,
             from.read_to_end(&mut received)
         )
         .unwrap();

@@ -80,9 +80,9 @@ pub async fn run(options: Options, shutdown: &Shutdown) -> Result<(), Fault> {
         routes: apis.iter().map(|_| Mutex::default()).collect(),
         logged: Repeats::default(),
     });
-    let (tasks, probed) = (Shutdown::new(), Arc::clone(&gateway));
+    let (tasks, state) = (Shutdown::new(), Arc::clone(&gateway));
     let ready = move || {
-        let complete = probed.routes.iter().all(|routes| routes.lock().complete);
+        let complete = state.routes.iter().all(|routes| routes.lock().complete);
         std::future::ready(if complete { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE })
     };
     let router = Router::new().route("/livez", get(async || "ok\n")).route("/readyz", get(ready));

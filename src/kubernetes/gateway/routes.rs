@@ -148,10 +148,10 @@ mod tests {
             Event::InitDone,
             Event::Delete(member()),
         ];
-        let routed = events.map(|event| {
+        let known = events.map(|event| {
             routes.apply(&event);
             port(&routes, "m.a.svc", false).is_some()
         });
-        assert_eq!(routed, [true, true, false, true, true, false]);
+        assert_eq!(known, [true, true, false, true, true, false]);
     }
 }

@@ -43,7 +43,7 @@ impl GatewayAddress {
                     }
                 }
                 Err(error) if failing.is_new(&error.to_string()) => {
-                    tracing::warn!(%error, "the gateway does not serve")
+                    tracing::warn!(%error, "the gateway does not serve");
                 }
                 Err(_) => {}
             }

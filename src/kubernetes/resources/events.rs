@@ -72,7 +72,11 @@ fn event(condition: &Condition) -> Event {
         type_: if well { EventType::Normal } else { EventType::Warning },
         reason: reason.clone(),
         note: Some(message[..message.floor_char_boundary(NOTE)].to_owned()),
-        action: format!("{kind:?}"),
+        // Events with the same action and reason are merged, and would keep the cause of an earlier spec.
+        action: match condition.observed_generation.filter(|_| *kind == ConditionType::Stalled) {
+            Some(generation) => format!("{kind:?}/{generation}"),
+            None => format!("{kind:?}"),
+        },
         secondary: None,
     }
 }

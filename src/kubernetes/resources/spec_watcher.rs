@@ -213,7 +213,7 @@ impl SpecWatcher {
                     Ok(()) => self.hold(object, false).await,
                     // The object and its members stay; the next change of the object or its annotations tries again.
                     Err(error) => {
-                        self.reject(object, &key, format!("cannot release its members: {error}")).await
+                        self.reject(object, &key, format!("cannot release its members: {error}")).await;
                     }
                 }
             }

@@ -128,7 +128,10 @@ pub(super) mod tests {
     fn an_application_that_has_its_answer_keeps_the_connection_until_it_is_idle() {
         let mut traffic = answered(&record(100), 0);
         assert_eq!(traffic.step(100, None, 0), Step::Forward);
-        assert_eq!((1..).find(|now| traffic.step(0, Some(1), *now) != Step::Forward), Some(IDLE_MS));
+        assert_eq!(
+            (1..2 * IDLE_MS).find(|now| traffic.step(0, Some(1), *now) != Step::Forward),
+            Some(IDLE_MS)
+        );
     }
 
     #[test]

@@ -99,6 +99,8 @@ pub(super) fn take_shared(all: &mut [&mut Value]) -> Value {
         } else if all.iter().all(|values| values[&key].is_object()) {
             shared[&key] =
                 take_shared(&mut all.iter_mut().map(|values| &mut values[&key]).collect::<Vec<_>>());
+            let emptied = all.iter_mut().filter(|values| values[&key] == json!({}));
+            emptied.filter_map(|values| values.as_object_mut()).for_each(|values| drop(values.remove(&key)));
         }
     }
     shared

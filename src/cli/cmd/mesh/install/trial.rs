@@ -63,7 +63,7 @@ fn probe(site: &Site, name: &str) -> Value {
             "securityContext": agent["securityContext"], "resources": agent["resources"],
         })
     });
-    let mut spec = json!({"restartPolicy": "Never", "automountServiceAccountToken": false, "containers": Value::from_iter(containers)});
+    let mut spec = json!({"restartPolicy": "Never", "automountServiceAccountToken": false, "containers": containers.collect::<Value>()});
     for field in ["imagePullSecrets", "securityContext", "nodeSelector", "tolerations"] {
         spec[field] = pod[field].clone();
     }

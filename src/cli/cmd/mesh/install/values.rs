@@ -279,7 +279,7 @@ fn listener(site: &Site, choice: Option<&str>) -> Result<Option<Value>, Failure>
             let message = format!(
                 "{} has several gateways: {}",
                 site.name(),
-                Vec::from_iter(found.into_keys()).join(", ")
+                found.into_keys().collect::<Vec<_>>().join(", ")
             );
             Err(refusal(Exit::Usage, message, "choose one with --gateway"))
         }
