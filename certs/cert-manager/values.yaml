@@ -1,0 +1,3 @@
+# The chart asks this issuer for the three roots of the cluster.
+mesh:
+  issuerRef: {name: company, kind: ClusterIssuer}
