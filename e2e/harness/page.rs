@@ -20,7 +20,7 @@ pub enum Runner {
     ThreeHosts,
     /// `e2e/cases/remedies/lost_site.rs`.
     LostMachine,
-    /// `e2e/kubernetes/cases/how_to.rs`, `lost_site.rs` and `tenants.rs`.
+    /// `e2e/kubernetes/cases/how_to.rs`, `install.rs`, `lost_site.rs` and `tenants.rs`.
     Kubernetes,
 }
 
@@ -62,7 +62,8 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
             | "rotate-certificates.md",
             _,
         ) => Runner::Planned,
-        ("replace-a-lost-site.md", "On Kubernetes") | ("isolate.md", _) => Runner::Kubernetes,
+        ("replace-a-lost-site.md", "On Kubernetes")
+        | ("isolate.md" | "quick-start.md" | "mesh.md" | "gitops.md", _) => Runner::Kubernetes,
         ("replace-a-lost-site.md", "On machines") => Runner::LostMachine,
         ("adopt.md", _) => Runner::Adoption,
         ("back-up-any-etcd.md", "Three hosts at once") => Runner::ThreeHosts,

@@ -33,6 +33,7 @@ type Body = fn(Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>;
 enum Needs {
     Shared,
     Alone,
+    Fresh,
     Bare,
 }
 
@@ -54,6 +55,11 @@ impl Case {
     /// It changes agents, nodes or links, or it measures. The next case reverts what it has changed.
     pub(crate) const fn alone(name: &'static str, body: Body) -> Self {
         Self { name, needs: Needs::Alone, gate: false, body }
+    }
+
+    /// It gets clusters without anything of quorate. The next case creates them again.
+    pub(crate) const fn fresh(name: &'static str, body: Body) -> Self {
+        Self { name, needs: Needs::Fresh, gate: false, body }
     }
 
     /// It is about objects, and gets one API server without nodes. That is quick enough for every slice.
@@ -100,7 +106,7 @@ impl Case {
         let cluster = |((name, nodes), index)| all.cluster(name, index, nodes);
         let clusters: Vec<Cluster> = CLUSTERS.into_iter().zip(1..).map(cluster).collect();
         let clock = Clock::start();
-        restore(&clusters).await?;
+        restore(&clusters, self.needs == Needs::Fresh).await?;
         if self.needs == Needs::Alone {
             namespaces::end(&clusters, None).await?;
         }
@@ -114,6 +120,9 @@ impl Case {
             }
         }
         let ended = async {
+            if self.needs == Needs::Fresh {
+                return Ok(());
+            }
             if result.is_err() {
                 try_join_all(clusters.iter().map(|cluster| cluster.script("repair", &[]))).await?;
             }
@@ -140,9 +149,19 @@ impl Case {
 }
 
 /// Reverts whatever an earlier case has done to machines, links and agents. Cases that begin together take turns.
-async fn restore(clusters: &[Cluster]) -> Result<()> {
+async fn restore(clusters: &[Cluster], fresh: bool) -> Result<()> {
     let lock = File::open(clusters[0].folder()?)?;
     lock.lock()?;
     try_join_all(clusters.iter().map(|cluster| cluster.script("repair", &[]))).await?;
-    mesh::ready(clusters).await
+    // One after the other: the last cluster that goes down removes the network of all.
+    for cluster in clusters {
+        let mark = cluster.folder()?.join(&cluster.name).join("other-mesh");
+        if mark.exists() || (fresh && cluster.get("", "namespace", cluster::SYSTEM).await?.is_some()) {
+            cluster.recreate().await?;
+        }
+        if fresh {
+            File::create(mark)?;
+        }
+    }
+    if fresh { Ok(()) } else { mesh::ready(clusters).await }
 }

@@ -136,8 +136,10 @@ impl Cluster {
     /// The same with more in its environment.
     pub(crate) async fn quorate_with(&self, args: &[&str], more: &[(&str, String)]) -> Result<String> {
         let mut command = self.program();
-        // It calls kubectl, as every plugin of kubectl may.
-        let here = self.all.kubectl.parent().map(Path::to_owned).into_iter();
+        // It calls kubectl and helm.
+        let here = [&self.all.kubectl, &self.all.helm]
+            .into_iter()
+            .filter_map(|program| Some(program.parent()?.to_owned()));
         let paths = std::env::var_os("PATH").unwrap_or_default();
         let paths = std::env::join_paths(here.chain(std::env::split_paths(&paths)))?;
         command.env("PATH", paths).args(args);
@@ -186,6 +188,37 @@ impl Cluster {
         let mut script = Command::new(self.all.root.join("e2e/kubernetes/cluster.sh"));
         script.arg(command).arg(&self.name).args(args);
         run(script, "").await.with_context(|| format!("cluster.sh {command} {}", self.name))
+    }
+
+    /// Another cluster on this machine, with one node.
+    pub(crate) fn neighbour(&self, name: &str, index: u8) -> Self {
+        self.all.cluster(name, index, 1)
+    }
+
+    /// Replaces it by a new one without anything of quorate.
+    pub(crate) async fn recreate(&self) -> Result<()> {
+        self.script("down", &[]).await?;
+        self.script("up", &[&self.index.to_string(), &self.nodes.to_string()]).await.map(drop)
+    }
+
+    /// The path of a program or folder of `e2e/stack/third-party.sh`.
+    pub(crate) async fn third_party(&self, name: &str) -> Result<String> {
+        let mut script = Command::new(self.file("e2e/stack/third-party.sh"));
+        script.arg(name);
+        Ok(run(script, "").await?.trim().to_owned())
+    }
+
+    /// Installs the definitions of another project.
+    pub(crate) async fn define(&self, project: &str) -> Result<()> {
+        self.kubectl(&["apply", "--server-side", "-f", &self.third_party(project).await?]).await?;
+        self.kubectl(&["wait", "--for=condition=Established", "crd", "--all", "--timeout=120s"])
+            .await
+            .map(drop)
+    }
+
+    /// The kubeconfig with this cluster alone.
+    pub(crate) fn own_kubeconfig(&self) -> Result<PathBuf> {
+        Ok(self.folder()?.join(&self.name).join("admin.kubeconfig"))
     }
 
     /// The files of a Secret; none if there is none.
@@ -264,7 +297,7 @@ impl Cluster {
             &["get", "pods,services,endpointslices,pvc", "-A", "-o", "wide"],
             &["get", "federatedetcds", "-n", namespace(), "-o", "yaml"],
             &["get", "events", "-n", namespace(), "--sort-by=.lastTimestamp"],
-            &["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quorate", "--prefix", "--tail=60"],
+            &["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/part-of=quorate", "--prefix", "--tail=60"],
             &["logs", "-n", namespace(), "-l", "app.kubernetes.io/name=etcd", "--prefix", "--tail=40"],
         ];
         for query in queries {
@@ -277,7 +310,8 @@ impl Cluster {
     }
 }
 
-async fn run(mut command: Command, input: &str) -> Result<String> {
+/// Runs a program with this input; its output.
+pub(crate) async fn run(mut command: Command, input: &str) -> Result<String> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn()?;
     if let Some(mut stdin) = child.stdin.take() {

@@ -1,46 +1,39 @@
-//! What cert-manager does for a chart that names an issuer: its kind of object, and the Secrets with the roots.
+//! The roots of a site below a company's authority, made with the examples in `certs/`.
+
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
-use serde_json::json;
 
 use crate::cluster::Cluster;
 
-fn authority(name: &str) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params
+/// Signs the three roots of a site with the authority in `folder`, which is created once. Returns their folder.
+pub(crate) async fn roots(cluster: &Cluster, folder: &Path, site: &str) -> Result<PathBuf> {
+    let script = format!(
+        "[ -e company.crt ] || openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=company -keyout company.key -out company.crt
+        '{0}/request.sh' {site} {site}-roots
+        '{0}/sign.sh' company.crt company.key {site}-roots",
+        cluster.file("certs/openssl").display()
+    );
+    cluster.shell(folder, &script).await?;
+    Ok(folder.join(format!("{site}-roots")))
 }
 
-/// Signs the three roots of a release, as CAs below another one.
+/// Creates the Secrets with the roots of a release. As with cert-manager, the issuer follows each certificate.
 pub(crate) async fn sign(cluster: &Cluster, namespace: &str, release: &str) -> Result<()> {
-    let kind = json!({
-        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-        "metadata": {"name": "certificates.cert-manager.io"},
-        "spec": {
-            "group": "cert-manager.io", "scope": "Namespaced",
-            "names": {"kind": "Certificate", "plural": "certificates", "singular": "certificate"},
-            "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {
-                "type": "object", "x-kubernetes-preserve-unknown-fields": true,
-            }}}],
-        },
-    });
-    cluster.apply(&kind.to_string()).await?;
-    let above = KeyPair::generate()?;
-    let company = authority("somebody's company");
-    let top = company.self_signed(&above)?.pem();
-    let above = Issuer::new(company, above);
-    for root in ["agent", "peer", "client"] {
-        let key = KeyPair::generate()?;
-        let signed = authority(&format!("quorate {root} root")).signed_by(&key, &above)?.pem();
-        let secret = json!({
-            "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-            "metadata": {"name": format!("{release}-{root}-ca"), "namespace": namespace},
-            "stringData": {"tls.crt": format!("{signed}{top}"), "tls.key": key.serialize_pem(), "ca.crt": top},
-        });
-        cluster.apply(&secret.to_string()).await?;
-    }
-    Ok(())
+    let folder = tempfile::tempdir()?;
+    cluster.prepare_shell(folder.path()).await?;
+    roots(cluster, folder.path(), "own").await?;
+    let script = format!(
+        "for root in agent peer client; do
+          cat company.crt >>own-roots/$root-ca.crt
+          kubectl create secret tls {release}-$root-ca -n {namespace} --cert own-roots/$root-ca.crt --key own-roots/$root-ca.key
+        done"
+    );
+    cluster.shell(folder.path(), &script).await.map(drop)
+}
+
+/// Applies the definitions of cert-manager and the example of an issuer. Its controller does not run: [`sign`] stands in.
+pub(crate) async fn define(cluster: &Cluster) -> Result<()> {
+    cluster.define("cert-manager").await?;
+    cluster.apply(&std::fs::read_to_string(cluster.file("certs/cert-manager/issuer.yaml"))?).await
 }

@@ -1,15 +1,18 @@
 //! Cases on Kubernetes: agents as pods in three real clusters, or beside a bare API server. `make e2e-kubernetes` starts
 //! what they need and runs this; without that it has only the test of its own list.
 
+mod application;
 mod bare;
 mod bucket;
 mod case;
 mod cases;
 mod cluster;
+mod dns;
 mod issuer;
 mod mesh;
 mod namespaces;
 mod ports;
+mod traefik;
 mod users;
 mod writer;
 mod writes;

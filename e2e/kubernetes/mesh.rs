@@ -161,6 +161,28 @@ pub(crate) async fn connect(clusters: &[Cluster]) -> Result<()> {
     quorate_harness::released::compare("mesh-connect", &output)
 }
 
+/// Runs `quorate mesh install` for these clusters; its JSON.
+pub(crate) async fn install_command(clusters: &[Cluster], flags: &[&str]) -> Result<Value> {
+    let mut arguments = [&["mesh", "install", "-o", "json"], flags].concat();
+    arguments.extend(clusters.iter().flat_map(|cluster| ["--context", cluster.name.as_str()]));
+    Ok(serde_json::from_str(&clusters[0].quorate(&arguments).await?)?)
+}
+
+/// The Services of the case and of the agents that other clusters can reach, each as `TYPE NAME`.
+pub(crate) async fn entrances(cluster: &Cluster) -> Result<Vec<String>> {
+    let path =
+        r#"jsonpath={range .items[?(@.spec.type!="ClusterIP")]}{.spec.type} {.metadata.name}{"\n"}{end}"#;
+    let mut found = Vec::new();
+    for place in [SYSTEM, namespace()] {
+        // The case itself reads through `writes`.
+        let listed = cluster
+            .kubectl(&["get", "services", "-n", place, "--field-selector=metadata.name!=writes", "-o", path])
+            .await?;
+        found.extend(listed.lines().map(str::to_owned));
+    }
+    Ok(found)
+}
+
 /// The federation of most cases, with a voter in each cluster.
 pub(crate) async fn main(clusters: &[Cluster]) -> Result<()> {
     let text = federation(MAIN, clusters, &json!({"members": 3})).to_string();

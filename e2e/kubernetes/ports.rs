@@ -5,5 +5,7 @@
 
 /// Leads to the active agent.
 pub(crate) const MESH_PORT: u16 = 30_043;
+/// The same after a site has changed its address.
+pub(crate) const MOVED_MESH_PORT: u16 = 30_044;
 /// The S3 server behind TLS. It is no Service, but a node would hand the port to a Service that had it.
 pub(crate) const TLS_BUCKET_PORT: u16 = 30_010;

@@ -30,6 +30,8 @@ missing=$(unmatched "$names" "$@")
 [[ -n $names && -z $missing ]] || die "kubernetes: no case matches: ${missing:-$*}"
 partial=${1:+--partial} suite=kubernetes${QUORATE_SLICE:+-slice}
 ! grep -q '::patroni_' <<<"$names" || "$stack/patroni.sh" --install
+! grep -q '::gitops::' <<<"$names" || "$stack/build.sh" gitops >/dev/null
+! grep -q '_traefik' <<<"$names" || "$stack/third-party.sh" traefik >/dev/null
 
 started=
 finish_all() {
@@ -51,11 +53,11 @@ clusters() {
     ln -sf "$QUORATE_DIST/quorate-image-$(dpkg --print-architecture).tar" "$images/quorate.tar"
   fi
   QUORATE_BUILD=$(find charts -type f -print0 | sort -z | xargs -0 cat "$images/quorate.tar" | key)
-  export QUORATE_BUILD
+  export QUORATE_BUILD QUORATE_IMAGES=$images
   if [[ ! -e $run/kubeconfig ]]; then
     started=1
     [[ -n $partial || -n ${QUORATE_SLICE:-} ]] || export QUORATE_WHOLE=1
-    QUORATE_IMAGES=$images CLUSTERS="east west:2 north:3" "$here/up.sh" >/dev/null
+    CLUSTERS="east west:2 north:3" "$here/up.sh" >/dev/null
   else
     [[ $(cat "$run"/{east,west,north}/cluster 2>/dev/null | sed -n 's/^nodes=//p' | paste -sd ' ') == '1 2 3' ]] ||
       die "kubernetes: other clusters than east, west:2 and north:3 are up; make kubernetes-down stops them"
@@ -69,7 +71,7 @@ clusters() {
   fi
   echo "$QUORATE_BUILD" >"$run/east/build"
 }
-! grep -qE '::(shared|alone)$' <<<"$names" || clusters
+! grep -qE '::(shared|alone|fresh)$' <<<"$names" || clusters
 
 if grep -q '::bare$' <<<"$names"; then
   QUORATE_BARE=$(mktemp -d)

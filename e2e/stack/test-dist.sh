@@ -41,6 +41,8 @@ dpkg-deb --extract "$dist/quorate_"*"_$name.deb" "$work/root"
 try "the unit of the package is that of the docs" unit
 try "the program runs alone" env -i "$dist/quorate-linux-$name" version
 try "the program of the package runs the demo" demo
+try "the commands of the README give three voters, and one moves to a fourth cluster" \
+  env QUORATE_DIST="$dist" QUORATE_BIN="$work/root/usr/bin/quorate" "$stack/kubernetes.sh" install::two_commands
 try "charts and image serve an etcd in three clusters" \
   env QUORATE_DIST="$dist" "$stack/kubernetes.sh" bootstrap::the_same_file_in_three_clusters
 printf '{"tests":%d,"passed":%d,"failed":%d}\n' $((passed + failed)) "$passed" "$failed"

@@ -71,7 +71,10 @@ fn scope(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         values["mesh"]["service"] = json!({"type": "ClusterIP"});
         values["mesh"]["exposure"] = json!({"mode": "PodNetwork"});
         // Its roots are signed by an external issuer.
-        values["mesh"]["issuerRef"] = json!({"name": "company", "kind": "ClusterIssuer"});
+        let example: serde_json::Value =
+            serde_saphyr::from_str(include_str!("../../../certs/cert-manager/values.yaml"))?;
+        values["mesh"]["issuerRef"] = example["mesh"]["issuerRef"].clone();
+        issuer::define(east).await?;
         issuer::sign(east, own, &format!("{ALONE}-quorate")).await?;
         mesh::release(east, own, ALONE, &values).await?;
         let user = format!("system:serviceaccount:{own}:{ALONE}-quorate");

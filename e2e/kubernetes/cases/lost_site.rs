@@ -79,8 +79,7 @@ fn rebuilt(clusters: Vec<Cluster>, accept: Accept) -> LocalBoxFuture<'static, Re
         let writes = Writes::start(stay, MAIN).await?;
         let before = mesh::status(east, MAIN).await?;
         let old = member_at(&before, north).context("no member in north")?["id"].clone();
-        north.script("down", &[]).await?;
-        north.script("up", &[&north.index.to_string(), &north.nodes.to_string()]).await?;
+        north.recreate().await?;
         mesh::install(north, &mesh::values_beside(&clusters, north)).await?;
         namespaces::create(north, namespace()).await?;
         north.apply(&mesh::federation(MAIN, &clusters, &json!({"members": 3})).to_string()).await?;

@@ -7,9 +7,13 @@ mod bootstrap;
 mod changes;
 mod connect;
 mod deletion;
+mod discovery;
 mod disruptions;
+mod gateway;
+mod gitops;
 mod history;
 mod how_to;
+mod install;
 mod losses;
 mod lost_site;
 mod maintenance;
@@ -44,6 +48,10 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
         rights::CASES,
         tenants::CASES,
         users::CASES,
+        discovery::CASES,
+        gateway::CASES,
+        gitops::CASES,
+        install::CASES,
     ];
     files.into_iter().flatten()
 }

@@ -1,0 +1,248 @@
+//! `mesh install`, `add` and `remove`, typed in a folder outside the checkout.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::{FutureExt as _, LocalBoxFuture, try_join_all};
+use quorate_harness::page::{self, Runner};
+use quorate_link::clock::Clock;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::case::{Case, Measured};
+use crate::cluster::{Cluster, SYSTEM, namespace, until};
+use crate::mesh::{self, MAIN};
+use crate::writes::Writes;
+use crate::{application, issuer};
+
+/// How long each step may take.
+const SOON: Duration = Duration::from_mins(5);
+const INSTALL: &str = "kubectl quorate mesh install --context east --context west --context north";
+
+/// The cases.
+pub(crate) const CASES: &[Case] = &[
+    Case::fresh("install::two_commands_give_three_voters_and_one_moves_to_a_fourth_cluster", readme),
+    Case::fresh("install::through_git_with_the_roots_of_an_own_authority", through_git),
+    Case::alone("install::of_the_last_release_keeps_values_and_objects", upgraded),
+];
+
+/// A terminal in which `mesh install` also gets the images and sizes of these clusters.
+struct Terminal<'a> {
+    east: &'a Cluster,
+    folder: TempDir,
+}
+
+impl<'a> Terminal<'a> {
+    async fn open(east: &'a Cluster) -> Result<Self> {
+        let (terminal, usual) = (Self { east, folder: tempfile::tempdir()? }, mesh::values(east, &[]));
+        east.prepare_shell(terminal.folder.path()).await?;
+        terminal.write(
+            "local.yaml",
+            &json!({"image": usual["image"], "members": usual["members"]}).to_string(),
+        )?;
+        Ok(terminal)
+    }
+
+    fn write(&self, file: &str, text: &str) -> Result<()> {
+        Ok(std::fs::write(self.folder.path().join(file), text)?)
+    }
+
+    async fn run(&self, line: &str) -> Result<String> {
+        let (line, clock) = (own(line).replace("mesh install", "mesh install -f local.yaml"), Clock::start());
+        let output = self.east.shell(self.folder.path(), &line).await;
+        eprintln!(
+            "{:.0?} $ {line}\n{}",
+            clock.elapsed(),
+            output.as_ref().map_or_else(|error| error.root_cause().to_string(), Clone::clone)
+        );
+        output
+    }
+
+    async fn refuses(&self, line: &str, words: &str) -> Result<()> {
+        let error = self.run(line).await.err().with_context(|| format!("not refused: {line}"))?;
+        ensure!(error.root_cause().to_string().contains(words), "{error:#}");
+        Ok(())
+    }
+}
+
+/// A text of the manual with the namespace of the case.
+fn own(text: &str) -> String {
+    ["-n etcd", "namespace: etcd"]
+        .iter()
+        .fold(text.to_owned(), |text, place| text.replace(place, &place.replace("etcd", namespace())))
+}
+
+async fn pods(cluster: &Cluster) -> Result<String> {
+    cluster
+        .kubectl(&[
+            "get",
+            "pods",
+            "-A",
+            "-l",
+            "app.kubernetes.io/part-of=quorate",
+            "-o",
+            "jsonpath={.items[*].metadata.uid}",
+        ])
+        .await
+}
+
+fn readme(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let (east, south) = (&clusters[0], clusters[0].neighbour("south", 4));
+        let terminal = Terminal::open(east).await?;
+        try_join_all(
+            clusters.iter().map(async |cluster| cluster.kubectl(&["delete", "namespace", namespace()]).await),
+        )
+        .await?;
+        what_is_missing(&terminal).boxed_local().await?;
+
+        let text = std::fs::read_to_string(east.file("README.md"))?;
+        let block = |kind: &str| {
+            text.split("```")
+                .find_map(|block| block.strip_prefix(kind))
+                .context("no such block in the README")
+        };
+        terminal.write("main.yaml", &own(block("yaml\n")?))?;
+        let (commands, clock): (Vec<_>, _) = (block("sh\n")?.lines().collect(), Clock::start());
+        ensure!(commands.len() == 2, "the README has {commands:?}");
+        for command in commands {
+            terminal.run(command).await?;
+        }
+        until("the first write", SOON, async || application::put(east, MAIN, "first").await.map(Some))
+            .await?;
+        let figures = json!({"first_write_s": clock.elapsed().as_secs()});
+        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
+        for cluster in &clusters {
+            let found = mesh::entrances(cluster).await?;
+            ensure!(found == ["LoadBalancer quorate-gateway"], "{} has {found:?}", cluster.name);
+        }
+
+        // The quick start repeats both commands.
+        let (before, mut output) = (pods(east).await?, String::new());
+        for line in page::commands("quick-start.md", Runner::Kubernetes)? {
+            output = terminal
+                .run(&line.command.replace("gcr.io/etcd-development/etcd:v", "quorate.test/etcd:"))
+                .await?;
+        }
+        ensure!(
+            output.contains("OK") && pods(east).await? == before,
+            "no key was written, or pods were replaced"
+        );
+        application::get(&clusters[2], MAIN, "greeting").await?;
+
+        south.recreate().await?;
+        let moved = move_to(&clusters, &south).boxed_local().await;
+        south.script("down", &[]).await?;
+        Ok(Measured { figures, ..moved? })
+    }
+    .boxed_local()
+}
+
+async fn what_is_missing(terminal: &Terminal<'_>) -> Result<()> {
+    let east = terminal.east;
+    let guest = "kubectl create serviceaccount guest; kubectl create clusterrolebinding guest --clusterrole=edit --serviceaccount=default:guest
+        kubectl config set-credentials guest --token \"$(kubectl create token guest)\"; kubectl config set-context guest --cluster east --user guest";
+    terminal.run(guest).await?;
+    terminal.refuses("kubectl quorate mesh install --context guest", "of the necessary rights").await?;
+    for (flags, words) in [
+        (
+            "--set members.storage.class=fast",
+            "no storage class fast; set members.storage.class to one of standard",
+        ),
+        ("--set image.tag=absent --set image.pullPolicy=Never", "cannot pull"),
+        (
+            "--set mesh.gateway.service.loadBalancerClass=absent --skip-checks --timeout 3",
+            "mesh.gateway.service.type=NodePort",
+        ),
+    ] {
+        terminal.refuses(&format!("{INSTALL} {flags}"), words).await?;
+        ensure!(east.get("", "namespace", SYSTEM).await?.is_none(), "{flags} has left a namespace");
+    }
+    Ok(())
+}
+
+async fn move_to(clusters: &[Cluster], south: &Cluster) -> Result<Measured> {
+    let (terminal, mut writes) =
+        (Terminal::open(&clusters[0]).await?, Writes::start(&clusters[..2], MAIN).await?);
+    let after = [&clusters[0], &clusters[1], south].map(Clone::clone);
+    terminal.write("main.yaml", &mesh::federation(MAIN, &after, &json!({})).to_string())?;
+    terminal.refuses("kubectl quorate mesh remove north --via east", "its member main-north-0").await?;
+    for line in page::commands("mesh.md", Runner::Kubernetes)? {
+        terminal.run(&line.command).await?;
+    }
+    mesh::until_settled(&after, MAIN, 3, SOON).await?;
+    let trusted = south.names(SYSTEM, "configmap", "quorate.dev/kind=peer-bundle").await?;
+    ensure!(trusted == ["quorate-bundle-east", "quorate-bundle-west"], "south trusts {trusted:?}");
+    writes.go_to(&after, MAIN).await?;
+    writes.kept().await
+}
+
+fn through_git(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let (east, terminal) = (&clusters[0], Terminal::open(&clusters[0]).await?);
+        let lines = page::commands("gitops.md", Runner::Kubernetes)?;
+        let [write, deploy] = lines.as_slice() else { anyhow::bail!("the page has {lines:?}") };
+        terminal
+            .run(&format!("{} -f 'east={}'", write.command, east.file("certs/openssl/values.yaml").display()))
+            .await?;
+        ensure!(east.get("", "namespace", SYSTEM).await?.is_none(), "--output-dir has changed a cluster");
+        east.kubectl(&["create", "namespace", SYSTEM]).await?;
+        issuer::sign(east, SYSTEM, "quorate").await?;
+        terminal.run(&deploy.command).await?;
+        try_join_all(clusters.iter().map(|cluster| mesh::rolled_out(cluster, SYSTEM))).await?;
+        until("all roots and addresses", SOON, async || {
+            Ok((!terminal.run(&write.command).await?.contains("without")).then_some(()))
+        })
+        .await?;
+        terminal.run(&deploy.command).await?;
+        terminal.run("! grep -r -e '-----BEGIN.*PRIVATE KEY' quorate").await?;
+        let own: Value = serde_saphyr::from_str(&terminal.run("cat quorate/clusters/west.yaml").await?)?;
+        ensure!(own == json!({"cluster": {"name": "west", "zones": clusters[1].zones()}}), "west has {own}");
+        let shared: Value = serde_saphyr::from_str(&terminal.run("cat quorate/values.yaml").await?)?;
+        terminal.write(
+            "root.crt",
+            shared["mesh"]["peers"][0]["bundle"]["peer"].as_str().context("no root of east")?,
+        )?;
+        terminal.run("openssl x509 -in root.crt -noout -issuer | grep company").await?;
+        mesh::main(&clusters).await?;
+        Writes::start(&clusters, MAIN).await?.kept().await
+    }
+    .boxed_local()
+}
+
+fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        let (east, terminal) = (&clusters[0], Terminal::open(&clusters[0]).await?);
+        terminal.run(&format!("git -C '{}' archive 472be08 charts | tar -x", east.file("").display())).await?;
+        let released = async |cluster: &Cluster| {
+            let (name, mut values) = (&cluster.name, mesh::values_beside(&clusters, cluster));
+            values["image"]["tag"] = "released".into();
+            terminal.write(name, &values.to_string())?;
+            let helm = format!("helm --kube-context {name} -n {SYSTEM} upgrade");
+            terminal.run(&format!("{helm} quorate-crds charts/quorate-crds >&2; {helm} quorate charts/quorate -f {name} >&2")).await?;
+            mesh::rolled_out(cluster, SYSTEM).await
+        };
+        try_join_all(clusters.iter().map(released)).await?;
+        let spec = json!({"version": "3.6", "etcd": {"quotaBytes": 8_u64 << 30}, "maintenance": {"windows": [{"start": "0 0 * * 0", "hours": 168}]}});
+        let object = mesh::federation(MAIN, &clusters, &spec).to_string();
+        try_join_all(clusters.iter().map(|cluster| cluster.apply(&object))).await?;
+        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
+        let (before, writes) = (mesh::status(east, MAIN).await?, Writes::start(&clusters, MAIN).await?);
+
+        terminal.run(INSTALL).await?;
+        let mut values: Value = serde_json::from_str(&east.helm(&["get", "values", "quorate", "-n", SYSTEM, "-o", "json"]).await?)?;
+        let peers = values["mesh"]["peers"].as_array_mut().context("no peers")?;
+        peers.retain(|peer| peer["name"] != "east");
+        peers.reverse();
+        ensure!(values == mesh::values_beside(&clusters, east), "the values have become {values}");
+        let respelled = object.replace("8589934592", "\"8Gi\"").replace("\"3.6\"", "\"v3.6\"").replace("0 0 * * 0", "@weekly");
+        for text in [object, respelled] {
+            east.apply(&text).await?;
+            east.kubectl(&["wait", "--for=condition=Reconciling=false", "federatedetcd/main", "-n", namespace(), "--timeout=300s"]).await?;
+            let after = mesh::status(east, MAIN).await?;
+            ensure!(after["digest"] == before["digest"] && after["clusterId"] == before["clusterId"] && !mesh::holds(&after, "Stalled"), "{after}");
+        }
+        writes.kept().await
+    }
+    .boxed_local()
+}
