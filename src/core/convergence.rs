@@ -42,6 +42,10 @@ impl Convergence {
             || spec.restore.is_some()
             || pending.is_some_and(|pending| pending.digest == digest);
         match &status.reason {
+            // A new pod has the next program a moment before its member is told to run it.
+            Some(reason) if reason.code == Code::EtcdOtherVersion && !check_failed(published) => {
+                return Self::Fault(reason.clone());
+            }
             Some(reason) if judged && needs_operator(reason.code) => return Self::Refused(reason.clone()),
             Some(reason) => match reason.code {
                 Code::Retired if spec.sites().all(|site| site.as_str() != status.observed_from) => {
@@ -103,6 +107,12 @@ impl Convergence {
 /// The condition of a kind, unless it is true.
 fn failed(status: &Status, kind: ConditionType) -> Option<&Condition> {
     status.conditions.iter().find(|found| found.kind == kind && found.status != ConditionStatus::True)
+}
+
+/// Whether a site has tried the program of the spec, and found it unfit.
+fn check_failed(published: &Published) -> bool {
+    let sites = published.view.iter().flat_map(|view| &view.sites);
+    sites.filter_map(|site| site.observation.as_ref()?.installed.as_ref()).any(|check| check.found.is_err())
 }
 
 /// A spec that is not effective yet, with the sites that do not hold it.

@@ -68,9 +68,11 @@ fn a_refusal_stalls_at_once_and_a_fault_when_it_lasts() {
     assert_eq!(verdicts(&refused), ["Stalled"; 2]);
     refused.status.digest = Some(EARLIER);
     assert_eq!(verdicts(&refused)[0], "Reconciling", "the spec was corrected here first");
-    for fault in
-        [Decision::Refuse(Code::RemovalWhileDegraded.into()), Decision::Wait(Code::QuorumLost.into())]
-    {
+    for fault in [
+        Decision::Refuse(Code::RemovalWhileDegraded.into()),
+        Decision::Wait(Code::QuorumLost.into()),
+        Decision::Wait(Code::EtcdOtherVersion.into()),
+    ] {
         assert_eq!(verdicts(&published(SETTLED, &fault)), ["Reconciling", "Stalled"]);
     }
 }
