@@ -228,12 +228,13 @@ impl Preview {
         if !needed.is_empty() {
             let _ = writeln!(
                 text,
-                "  it is needed at:      {}   ({})",
+                "  it is needed at:      {}{}",
                 list(&needed),
                 match &self.place {
-                    ManifestFile::Clusters(_) => "name the contexts of all of them",
+                    ManifestFile::Clusters(pods) if pods.len() >= self.sites.len() => "",
+                    ManifestFile::Clusters(_) => "   (name the contexts of all of them)",
                     ManifestFile::New(_) | ManifestFile::Known(_) =>
-                        "`quorate apply -f FILE` there, the same bytes",
+                        "   (`quorate apply -f FILE` there, the same bytes)",
                 }
             );
         }
