@@ -145,9 +145,10 @@ async fn only_members(east: &Cluster, endpoint: &Value) -> Result<()> {
             .await?;
         let issuer =
             output.lines().find(|line| line.starts_with("issuer=") && !line.contains("TRAEFIK DEFAULT CERT"));
-        let right = root.map_or(issuer.is_none(), |root| {
-            issuer.is_some_and(|issuer| issuer.ends_with(&format!("{root} root of east")))
-        });
+        let right = root.map_or_else(
+            || issuer.is_none(),
+            |root| issuer.is_some_and(|issuer| issuer.ends_with(&format!("{root} root of east"))),
+        );
         ensure!(output.contains("CONNECTED") && right, "{name} is answered with {output}");
     }
     Ok(())
@@ -169,6 +170,9 @@ fn unexposed(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         let found = mesh::entrances(east).await?;
         ensure!(found == ["NodePort quorate"], "there are {found:?}");
         tokio::try_join!(east.apply(&shared), west.apply(&shared))?;
+        mesh::until_settled(&clusters[..2], MAIN, 1, SOON).await?;
+        // A member accepts the applications of an added cluster from its next start on (docs/how-to/kubernetes.md).
+        east.kubectl(&["delete", "pod", &mesh::pod(east), "-n", namespace()]).await?;
         until("a write from a cluster without a member", SOON, async || {
             application::put(west, MAIN, "key").await.map(Some)
         })

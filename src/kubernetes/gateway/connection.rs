@@ -117,7 +117,7 @@ mod tests {
                     tokio::task::yield_now().await;
                 }
             };
-            let read = tokio::join!(hello(&mut gateway), send).0.unwrap();
+            let read = tokio::join!(hello(&mut gateway), write).0.unwrap();
             assert_eq!(read, (Hello { name: "main.etcd.svc".to_owned(), http2: true }, bytes));
         }
         let (mut client, mut gateway) = pair().await;
@@ -135,7 +135,7 @@ mod tests {
             let (mut from, mut to) = backend.split();
             tokio::io::copy(&mut from, &mut to).await
         };
-        let send = async { to.write_all(&sent[10..]).await.and(to.shutdown().await) };
+        let write = async { to.write_all(&sent[10..]).await.and(to.shutdown().await) };
         tokio::try_join!(
             forward(front, back, sent[..10].to_vec()),
             echo,
