@@ -48,6 +48,7 @@
   limits:
     - {figure: gaps_ms, at_most: 5000, what: "longest time without a write in any case, also when a member or a cluster is lost"}
     - {figure: quorate_s, at_most: 60, what: from the manifest in three clusters to three settled voters}
+    - {figure: first_write_s, at_most: 120, what: "from `mesh install` in three fresh clusters to the first write"}
     - {figure: new_user_ms, at_most: 5000, what: from the creation of an EtcdUser to its first write}
 
 - name: applications
@@ -89,6 +90,14 @@
     - {figure: cpu_cores, at_most: 0.25, what: processor cores that one agent uses, readme: true}
     - {figure: rss_mib, at_most: 256, what: resident memory of one agent, readme: true}
     - {figure: status_ms, at_most: 2000, what: from a change of a member until the API server shows it}
+
+- name: bench-gateway
+  command: make bench-gateway
+  conditions: a release build with 1,000 routes, beside a direct connection and HAProxy on the same machine
+  limits:
+    - {figure: put_p99_us, at_most: 1.15, times: direct_put_p99_us, what: 99th percentile of the time of a write through the gateway}
+    - {figure: snapshot_ms, at_most: 1, times: haproxy_snapshot_ms, what: median time of a raft snapshot through the gateway}
+    - {figure: rss_mib, at_most: 32, what: "peak of the resident memory of the gateway, with 1,000 open connections"}
 
 - name: bench-stall
   command: make bench-stall

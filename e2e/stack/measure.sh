@@ -6,7 +6,7 @@
 source "$(dirname "$0")/lib.sh"
 cd "$root"
 
-all=(demo operations day2 bench-plan bench-agent bench-stall bench-backup)
+all=(demo operations day2 bench-plan bench-agent bench-gateway bench-stall bench-backup)
 [[ $# -gt 0 ]] || set -- "${all[@]}"
 for what in "$@"; do
   [[ " ${all[*]} " == *" $what "* ]] || die "no measurement $what; there are: ${all[*]}"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [mutants]: ensures that this machine has what building, testing
-# or linting needs (default: all of it but cluster and postgres, which are for the cases on Kubernetes, and mutants), and prints the folder of
+# setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants]: ensures that this machine has what building, testing
+# or linting needs (default: all of it but cluster and postgres, which are for the cases on Kubernetes, haproxy and mutants), and prints the folder of
 # each cargo tool, for PATH. Existing programs are left alone; to check them takes a moment. System packages come from
 # apt where there is apt; the cargo tools are built into the cache, not into ~/.cargo.
 # shellcheck source=e2e/stack/lib.sh
@@ -57,6 +57,8 @@ missing_for_cluster() {
 
 missing_for_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo "PostgreSQL (initdb)"; }
 
+missing_for_haproxy() { have haproxy || echo haproxy; }
+
 install() { # WHAT_IS_MISSING PACKAGES...: WHAT_IS_MISSING is a function that names it
   local missing apt
   missing=$("$1")
@@ -83,14 +85,14 @@ build_needs() {
 
 service_runs() { have systemctl && systemctl --quiet is-active "$1" 2>/dev/null; }
 
-# Only the programs are needed: each node runs its own containerd. Debian starts the service of a package that it
-# installs, so a service that was not running before is stopped again; one that was running stays.
-cluster_needs() {
+# Only the programs are needed. Debian starts the service of a package that it installs, so a service that was not
+# running before is stopped again; one that was running stays.
+install_without_service() { # SERVICE WHAT_IS_MISSING PACKAGES...
   local ran=false
-  ! service_runs containerd || ran=true
-  install missing_for_cluster "${cluster_packages[@]}"
-  if ! $ran && service_runs containerd; then
-    systemctl --quiet disable --now containerd >&2 || say "setup: the service containerd was started and could not be stopped"
+  ! service_runs "$1" || ran=true
+  install "${@:2}"
+  if ! $ran && service_runs "$1"; then
+    systemctl --quiet disable --now "$1" >&2 || say "setup: the service $1 was started and could not be stopped"
   fi
 }
 
@@ -144,11 +146,12 @@ for part in "$@"; do
   case $part in
     build) build_needs ;;
     network) install missing_for_network "${network_packages[@]}" ;;
-    cluster) cluster_needs ;;
+    cluster) install_without_service containerd missing_for_cluster "${cluster_packages[@]}" ;;
+    haproxy) install_without_service haproxy missing_for_haproxy haproxy ;;
     postgres) install missing_for_postgres postgresql ;;
     nextest) nextest ;;
     deny) deny ;;
     mutants) mutants ;;
-    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [mutants]" ;;
+    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants]" ;;
   esac
 done
