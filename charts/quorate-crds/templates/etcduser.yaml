@@ -118,6 +118,8 @@ spec:
             - federation
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: The state of a user.
             nullable: true
             properties:

@@ -623,11 +623,11 @@ spec:
                     nullable: true
                     type: integer
                   quotaBytes:
-                    description: "Maximum size of the database in bytes. Absent: 2 GiB."
-                    format: int64
+                    description: "Maximum size of the database: a number of bytes, or a size such as `8Gi`. Absent: 2 GiB."
                     minimum: 0.0
                     nullable: true
-                    type: integer
+                    pattern: ^[0-9]+([.][0-9]+)?([KMGT]i|[kMGT]|[eE][0-9]+)?$
+                    x-kubernetes-int-or-string: true
                   snapshotCount:
                     description: |-
                       Number of raft entries between two raft snapshots, at least 1000. Absent: the default of etcd, 100000 in 3.5 and
@@ -923,7 +923,7 @@ spec:
                           minimum: 1.0
                           type: integer
                         start:
-                          description: "When it opens, in the five fields of a CronJob: `0 2 * * sat`."
+                          description: "When it opens, in the five fields of a CronJob: `0 2 * * sat`; or a macro such as `@weekly`."
                           maxLength: 128
                           type: string
                         timeZone:
@@ -1050,15 +1050,15 @@ spec:
                 type: object
               version:
                 description: |-
-                  Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`), in quotes. Absent: 3.6. If it is changed,
-                  members are restarted with it, one at a time.
+                  Version of etcd: a minor (`"3.6"`) or an exact version (`"3.6.16"`, `"v3.6.16"`), in quotes. Absent: 3.6. If it
+                  is changed, members are restarted with it, one at a time.
                 maxLength: 32
                 nullable: true
                 type: string
                 x-kubernetes-validations:
                 - message: is not valid; see `quorate validate`
                   messageExpression: "'\"' + self + '\" must be a minor or an exact version of 3.5, 3.6, 3.7'"
-                  rule: self.matches('^3[.][567]([.][0-9]+)?$')
+                  rule: self.matches('^v?3[.][567]([.][0-9]+)?$')
             required:
             - clusters
             type: object
@@ -1094,6 +1094,29 @@ spec:
               messageExpression: self.adopt.cluster + ' manages the external members; it cannot be skipped'
               rule: "!has(self.adopt) || !has(self.bootstrap) || !has(self.bootstrap.skipClusters) || !self.bootstrap.skipClusters.exists(s, s == self.adopt.cluster)"
           status:
+            default:
+              arithmetic:
+                alive: 0
+                canLoseClusters: []
+                canLoseMembers: 0
+                canLoseZones: []
+                margin: 0
+                quorum: 0
+                voters: 0
+              backup:
+                enabled: false
+              conditions: []
+              decision: ""
+              endpoints: []
+              epoch: 0
+              generation: 0
+              members: []
+              name: ""
+              namespace: ""
+              observedFrom: ""
+              observedGeneration: -1
+              plan: []
+              sites: []
             description: The status of a federation.
             nullable: true
             properties:
@@ -1524,7 +1547,9 @@ spec:
                 description: The site that reports this status.
                 type: string
               observedGeneration:
-                description: The generation of the object that this status belongs to.
+                description: >-
+                  The generation of the object that this status belongs to; -1 until an agent has
+                  read the object.
                 format: int64
                 nullable: true
                 type: integer
