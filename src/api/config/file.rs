@@ -103,7 +103,7 @@ struct PeerFile {
 }
 
 /// See [`Discovery`].
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 struct DiscoveryFile {
     /// The domain with the SRV records `_quorate-agent._tcp.<domain>`, one for each site.
     srv: String,
@@ -153,6 +153,8 @@ keys! {
     PortMetrics "ports.metrics" "QUORATE_PORT_METRICS";
     EtcdDir "etcdDir" "QUORATE_ETCD_DIR";
     Peers "peers" "QUORATE_PEERS";
+    DiscoverySrv "discovery.srv" "QUORATE_DISCOVERY_SRV";
+    DiscoveryNameservers "discovery.nameservers" "QUORATE_DISCOVERY_NAMESERVERS";
     PeerCidrs "peerCIDRs" "QUORATE_PEER_CIDRS";
     PlacementAfter "placementAfter" "QUORATE_PLACEMENT_AFTER";
     KeepDeletedBackups "keepDeletedBackups" "QUORATE_KEEP_DELETED_BACKUPS";
@@ -248,6 +250,8 @@ impl Reader {
             Key::Address => file.address = text(),
             Key::PeerDomain => file.peer_domain = text(),
             Key::EtcdDir => file.etcd_dir = text(),
+            Key::DiscoverySrv => value.clone_into(&mut file.discovery.get_or_insert_default().srv),
+            Key::DiscoveryNameservers => file.discovery.get_or_insert_default().nameservers = list(),
             Key::PeerCidrs => file.peer_cidrs = list(),
             Key::PlacementAfter => file.placement_after = text(),
             Key::KeepDeletedBackups => file.keep_deleted_backups = text(),
