@@ -9,6 +9,8 @@ use serde_json::Value;
 
 /// Present only while something is wrong, as it was when the outputs were recorded.
 const OPTIONAL: &str = ".host.peerPorts[].problem";
+/// The one field whose schema accepts text as well as the released integers. Kubernetes permits no `type` beside that.
+const WIDENED: &str = ".etcd.properties.quotaBytes";
 
 /// The types at each path, such as `.members[].name`; none where there is only null.
 type Shape = BTreeMap<String, BTreeSet<&'static str>>;
@@ -43,9 +45,15 @@ fn broken(recorded: &Value, now: &Value) -> Vec<String> {
     // An inner list may be empty now, such as the findings about a healthy site.
     let in_empty_list =
         |path: &str| path.match_indices("[]").any(|(at, _)| at > 0 && !new.contains_key(&path[..at + 2]));
+    let widened = |path: &str| {
+        let field = path.strip_suffix(".type").or_else(|| path.strip_suffix(".format"));
+        field.is_some_and(|field| {
+            field.ends_with(WIDENED) && new.contains_key(&format!("{field}.x-kubernetes-int-or-string"))
+        })
+    };
     old.retain(|path, was| match new.get(path) {
         Some(is) => !was.is_empty() && !is.is_empty() && is.is_disjoint(was),
-        None => path != OPTIONAL && !in_empty_list(path),
+        None => path != OPTIONAL && !in_empty_list(path) && !widened(path),
     });
     old.into_keys().collect()
 }
