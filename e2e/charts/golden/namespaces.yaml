@@ -621,7 +621,7 @@ spec:
         - name: trust
           configMap:
             name: mesh-trust
-        # The pods wait until cert-manager has created these Secrets.
+        # The pods wait until these Secrets exist.
         - name: roots
           projected:
             defaultMode: 0440
