@@ -183,6 +183,11 @@ impl BackupState {
             (saver.proven, saver.saved) = (None, None);
             return None;
         };
+        // The member is stopped once the request is served. A full snapshot that is still running then adds an entry to the
+        // log of a single voter, which the seal does not cover.
+        if leader.sealing && saver.making_full {
+            return None;
+        }
         let (uid, sets) = (self.uid?, self.sets.as_ref()?);
         if saver.complete[0].is_some_and(|(id, _)| sets.get(id).is_some_and(|set| set.verified)) {
             saver.complete[1] = saver.complete[0];
@@ -203,6 +208,7 @@ impl BackupState {
                 || schedule.full_due(uid, set.head.file.made_s, now.unix_s)
                 || (job.rejected && now.ms >= saver.rejected_until_ms)
         });
+        let full = full && (!leader.sealing || requested || continued.is_none());
         let full = full && saver.may_replace(requested || wanted.is_some(), now.ms);
         let due = match continued {
             _ if sets.diverged.is_some_and(|(of, _)| of == epoch) => proves,

@@ -349,3 +349,20 @@ fn the_oldest_backups_of_deleted_federations_make_room_and_no_others() {
     assert_eq!(uids(evicted(&all, 1, Some(Uid(3)))), [4]);
     assert_eq!(uids(expired(&all, 80, 100).collect()), [3, 4]);
 }
+
+#[test]
+fn no_full_snapshot_runs_after_the_request_for_a_seal_is_served() {
+    let mut site = Site::with(Sets::default(), 1);
+    assert_eq!(site.after(0), FULL);
+    site.write(1);
+    assert_eq!(site.after(60), CHANGES);
+    site.job.leader.as_mut().unwrap().sealing = true;
+    site.job.wanted = Wanted { request: 1, ..Wanted::until(Epoch(1), Revision(2), Work::Full) };
+    let slow = site.local.round(&site.job, site.now).unwrap();
+    let evidence = Evidence { cluster: CLUSTER, revision: Revision(2), hash: None, last_changes: None };
+    let reading = Reading { applied: slow.leader.applied, auth: None, evidence };
+    assert_eq!(Some(site.local.plan(&slow, &reading, site.now.ms)), FULL);
+    assert_eq!(site.after(1), None, "another round would serve the request");
+    site.local.finish(&slow, Some(Work::Full), Outcome::Void, site.now.ms);
+    assert_eq!([site.after(1), site.after(2 * DAY)], [FULL, None], "the schedule starts none");
+}
