@@ -61,9 +61,15 @@ impl Controller {
         };
         let over =
             |site: &SiteName| self.tracker.observation(site).is_none_or(|observation| over(observation));
+        // A removed site sends nothing more, so its last observation never shows the deletion.
+        let observations = self.tracker.observations(self.now);
+        let departed = |site: &SiteName| {
+            self.record.effective.as_ref().is_some_and(|effective| !effective.spec.has_site(site))
+                && observations.iter().any(|(name, last)| name == site && last.age_ms >= REACHABLE_MS)
+        };
         self.facts.reports.is_empty()
             && !self.local.active()
-            && (self.record.uid.is_none() || self.others().iter().all(over))
+            && (self.record.uid.is_none() || self.others().iter().all(|site| over(site) || departed(site)))
     }
 
     /// Whether all other sites are reachable, and none is bound to a federation.

@@ -199,3 +199,19 @@ fn deleted_with_its_only_namespace_a_federation_begins_again() {
     play.apply(&["east"], &single());
     play.until(60, |p| p.settled(1) && p.status("east").uid != before);
 }
+
+#[test]
+fn the_task_of_a_deleted_federation_does_not_wait_for_a_removed_site() {
+    let (both, mut shared) = (["east", "west"], single());
+    shared["clusters"] = json!([{"name": "east"}, {"name": "west", "members": 0}]);
+    let mut play = Play::of(&both);
+    play.apply(&both, &shared);
+    play.settle(1, 30);
+    play.apply(&both, &single());
+    play.until(60, |p| p.reason("west") == Some(Code::Retired));
+    play.delete(&both);
+    play.until(30, |p| p.published("east").gone);
+    play.wait(10);
+    delete_record(&mut play, "east", Ok(false));
+    play.until(60, |p| !p.log(Some("east"), "TaskEnded: ").is_empty());
+}
