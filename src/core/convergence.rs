@@ -42,7 +42,7 @@ impl Convergence {
             || spec.restore.is_some()
             || pending.is_some_and(|pending| pending.digest == digest);
         match &status.reason {
-            // A new pod has the next program a moment before its member is told to run it.
+            // This passes by itself if an agent was restarted, or the spec reverted, while a pod was replaced.
             Some(reason) if reason.code == Code::EtcdOtherVersion && !check_failed(published) => {
                 return Self::Fault(reason.clone());
             }

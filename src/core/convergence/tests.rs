@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::condition::conditions;
 use crate::controller::Names;
-use crate::federation::observed::Version;
+use crate::federation::observed::{Installed, Version};
 use crate::membership::scenario::Story;
 use crate::membership::step::Decision;
 
@@ -75,6 +75,15 @@ fn a_refusal_stalls_at_once_and_a_fault_when_it_lasts() {
     ] {
         assert_eq!(verdicts(&published(SETTLED, &fault)), ["Reconciling", "Stalled"]);
     }
+}
+
+#[test]
+fn another_version_stalls_at_once_if_a_site_has_checked_the_program() {
+    let mut refused = published(SETTLED, &Decision::Refuse(Code::EtcdOtherVersion.into()));
+    let site = &mut Arc::make_mut(refused.view.as_mut().unwrap()).sites[0];
+    let check = Installed { version: "3.7".into(), found: Err(Code::EtcdOtherVersion.into()), asks: false };
+    Arc::make_mut(site.observation.as_mut().unwrap()).installed = Some(check.into());
+    assert_eq!(verdicts(&refused), ["Stalled"; 2]);
 }
 
 #[test]

@@ -213,7 +213,9 @@ impl SpecWatcher {
                     Ok(()) => self.hold(object, false).await,
                     // The object and its members stay; the next change of the object or its annotations tries again.
                     Err(error) => {
-                        self.reject(object, &key, format!("cannot release its members: {error}")).await;
+                        let problem = format!("cannot release its members: {error}");
+                        self.fail(&key, observed(object, Request::FailedRelease(problem.clone())), problem)
+                            .await;
                     }
                 }
             }
@@ -258,7 +260,11 @@ impl SpecWatcher {
     /// An invalid object changes nothing; the last valid state stays effective.
     async fn reject(&self, object: &DynamicObject, key: &FederationKey, problem: String) {
         let reason = Reason::new(Code::SpecRejected).site(&self.here.0).detail(problem.as_str());
-        let observed = observed(object, Request::Rejected(Box::new(reason)));
+        self.fail(key, observed(object, Request::Rejected(Box::new(reason))), problem).await;
+    }
+
+    /// Reports a problem of an object in the log, in the report of the site and in the status.
+    async fn fail(&self, key: &FederationKey, observed: Observed, problem: String) {
         let mut known = self.known.lock().await;
         if known.problems.get(key).is_some_and(|(_, last)| *last == observed) {
             return;

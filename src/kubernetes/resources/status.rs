@@ -46,6 +46,8 @@ pub(crate) struct Observed {
 pub(crate) enum Request {
     Spec(Digest),
     Deletion,
+    /// A deletion without the members, and why it has failed.
+    FailedRelease(String),
     Rejected(Box<Reason>),
 }
 
@@ -120,6 +122,9 @@ impl StatusWriter {
     fn convergence(&self, published: &Published, request: &Request) -> Convergence {
         match request {
             Request::Deletion => Convergence::underway("the FederatedEtcd is being deleted"),
+            Request::FailedRelease(problem) => {
+                Convergence::underway(format!("{problem}; a change of any annotation tries again"))
+            }
             Request::Rejected(reason) => Convergence::Refused(Reason::clone(reason)),
             Request::Spec(digest) => {
                 match (Convergence::of(published, *digest), self.unready(&published.status)) {

@@ -189,6 +189,10 @@ fn each_pod_is_replaced_once_on_the_way_up_and_once_on_the_way_down() {
     let mut play = with_images();
     for version in ["3.7", "3.6"] {
         play.apply(&THREE, &with(version, &json!({"soakSeconds": 0, "allowDowngrade": true})));
+        play.until(LIMIT_S, |p| {
+            assert!(THREE.iter().all(|name| p.reason(name) != Some(Code::EtcdOtherVersion)), "a false alarm");
+            running(p, version) == 3
+        });
         reach(&mut play, version, LIMIT_S);
     }
     assert_eq!(play.log(None, "replaces its pod for "), ["3.7", "3.7", "3.7", "3.6", "3.6", "3.6"]);

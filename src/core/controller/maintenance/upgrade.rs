@@ -235,6 +235,20 @@ impl Controller {
         self.grant(grant);
     }
 
+    /// Whether the new pod of a member has the next version, and only lacks the grant to run it. That is no fault.
+    pub(crate) fn awaits_version(&self, report: &MemberReport) -> bool {
+        let expected = |changing: &Changing| {
+            changing.slot == report.slot && report.granted.as_ref() == Some(&changing.from.version)
+        };
+        self.facts.images
+            && report.blocked.as_ref().is_some_and(|reason| reason.code == Code::EtcdOtherVersion)
+            && self
+                .updating
+                .changing
+                .as_deref()
+                .is_some_and(|changing| expected(changing) && self.rejected().is_none())
+    }
+
     /// The options for a local voter that does not start with its present ones.
     fn remedy(
         &self,

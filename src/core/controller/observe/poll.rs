@@ -231,12 +231,13 @@ impl Controller {
 
     /// The host problems of the local members and of this agent.
     pub(crate) fn blockers(&self) -> impl Iterator<Item = Blocker> {
-        let members = self.facts.reports.iter().filter_map(|report| {
-            Some(Blocker {
-                reason: report.blocked.clone().or_else(|| self.crash_loop(report))?,
-                slot: Some(report.slot.clone()),
-            })
-        });
+        let members =
+            self.facts.reports.iter().filter(|report| !self.awaits_version(report)).filter_map(|report| {
+                Some(Blocker {
+                    reason: report.blocked.clone().or_else(|| self.crash_loop(report))?,
+                    slot: Some(report.slot.clone()),
+                })
+            });
         members.chain(self.problems().map(|reason| Blocker { slot: None, reason: reason.clone() }))
     }
 
