@@ -37,6 +37,10 @@ const MAX_PENDING: usize = 1_024;
 /// How long connections are still accepted after the signal to stop, until load balancers send them elsewhere.
 const DRAIN: Duration = Duration::from_secs(5);
 
+/// How long a peer of a stopped member waits for the end of its connection. etcd dials again at once, dozens of times a
+/// second for each member, and pays for a TLS handshake each time because the gateway has accepted the connection.
+const PEER_BACKOFF: Duration = Duration::from_secs(2);
+
 /// The settings of a gateway.
 #[derive(Debug)]
 pub struct Options {
@@ -186,7 +190,13 @@ impl Gateway {
             .unwrap_or_else(|late| Err(late.into()))
         {
             Ok(backend) => Ok((backend, first)),
-            Err(error) => Err(io::Error::other(format!("{name} does not answer at {backend}: {error}"))),
+            Err(error) => {
+                // gRPC clients have their own backoff, and may have another address to try.
+                if !hello.http2 {
+                    tokio::time::sleep(PEER_BACKOFF).await;
+                }
+                Err(io::Error::other(format!("{name} does not answer at {backend}: {error}")))
+            }
         }
     }
 }
