@@ -23,7 +23,7 @@ use tempfile::TempDir;
 
 pub(super) use self::args::{Add, Install, Remove};
 use self::args::{Common, Settings};
-use self::cluster::{Cluster, items, text};
+use self::cluster::{Cluster, items};
 use self::overrides::Overrides;
 use self::progress::Progress;
 use self::site::Site;
@@ -170,11 +170,7 @@ impl Installer {
     async fn read_mesh(&self, via: &[String], except: &str) -> Result<Vec<Site>, Failure> {
         let mut sites = try_join_all(via.iter().map(|context| self.read(context))).await?;
         let mut others = values::absent(&sites, Some(except));
-        for site in sites.iter().filter(|site| {
-            site.installed
-                .as_ref()
-                .is_some_and(|values| !text(&values["mesh"]["discovery"]["srv"]).is_empty())
-        }) {
+        for site in sites.iter().filter(|site| site.installed.as_ref().is_some_and(values::discovers)) {
             others.extend(
                 trusted(site)
                     .await?

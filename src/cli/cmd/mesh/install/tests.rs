@@ -1,5 +1,6 @@
 use serde_json::{Value, json};
 
+use super::cluster::text;
 use super::*;
 
 fn new(context: &str) -> Site {

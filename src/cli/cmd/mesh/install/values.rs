@@ -193,7 +193,7 @@ fn zones<'a>(nodes: &'a Value, known: &'a Value) -> Vec<&'a str> {
     if all.is_empty() { vec!["default"] } else { all }
 }
 
-fn discovers(values: &Value) -> bool {
+pub(super) fn discovers(values: &Value) -> bool {
     !text(&values["mesh"]["discovery"]["srv"]).is_empty()
 }
 
