@@ -24,7 +24,7 @@ pub(super) async fn problems(site: &Site, installs: bool) -> Result<Vec<String>,
     if !site.parent().is_null() && site.endpoint.is_none() {
         let [namespace, name, listener] =
             ["namespace", "name", "sectionName"].map(|field| text(&site.parent()[field]));
-        found.push(format!("there is no Gateway {namespace}/{name} with an address and a listener {listener} for TLS passthrough; repair it, or use --gateway chart"));
+        found.push(format!("there is no Gateway {namespace}/{name} with an address and a listener {listener} for TLS passthrough; repair it, or choose another one with mesh.gateway.parentRef or, for a new cluster, with --gateway"));
     }
     Ok(found.into_iter().map(|problem| format!("{}: {problem}", site.name())).collect())
 }

@@ -24,12 +24,13 @@ pub(super) fn load(folder: &Path, site: &str) -> Result<Option<Value>, Failure> 
     if !file_of(folder, site).exists() {
         return Ok(None);
     }
-    let mut values = read(&folder.join(SHARED))?;
+    let mut values = read(&folder.join(SHARED))
+        .map_err(|failure| failure.hint("restore that file, or use another folder"))?;
     merge(&mut values, &read(&file_of(folder, site))?);
     Ok(Some(values))
 }
 
-/// Refuses a folder whose shared values belong to anything but these clusters.
+/// Refuses a folder whose shared values or charts belong to anything but these clusters.
 pub(super) fn check(folder: &Path, sites: &[Site], absent: Option<&String>) -> Result<(), Failure> {
     let shared = folder.join(SHARED);
     if let Some(absent) = absent {
@@ -45,6 +46,14 @@ pub(super) fn check(folder: &Path, sites: &[Site], absent: Option<&String>) -> R
             format!("{} exists, and is for none of these clusters", shared.display()),
         )
         .hint("use another folder"));
+    }
+    let written = std::fs::read_to_string(&shared).is_ok_and(|text| text.contains(HEADER.trim_end()));
+    let charts = [charts::CRDS, charts::AGENTS].map(|name| folder.join("charts").join(name));
+    if let Some(chart) = charts.iter().find(|chart| !written && chart.exists()) {
+        let message = format!("{} would be replaced, but this command has not written it", chart.display());
+        return Err(
+            Failure::message(Exit::Usage, message).hint("use another folder, or move that chart away")
+        );
     }
     if let Some(site) = sites.iter().find(|site| site.values.to_string().contains("PRIVATE KEY")) {
         return Err(Failure::message(

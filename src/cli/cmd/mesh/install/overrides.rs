@@ -1,7 +1,9 @@
 //! The values that the command line gives.
 
+use std::net::Ipv6Addr;
 use std::path::Path;
 
+use quorate_core::federation::quantity;
 use serde_json::{Value, json};
 
 use crate::failure::{Exit, Failure};
@@ -22,16 +24,32 @@ pub(super) fn merge(values: &mut Value, more: &Value) {
     }
 }
 
-/// Refuses values in which a section that this command edits is no map.
-fn checked(origin: &str, values: Value) -> Result<Value, Failure> {
+/// The path of a value that the schema of the chart would not catch in time, and what it must be.
+fn mistake(values: &Value) -> Option<(&'static str, &'static str)> {
+    let check = |paths: &[&'static str], expected, valid: fn(&Value) -> bool| {
+        let wrong = paths.iter().find(|path| values.pointer(path).is_some_and(|value| !valid(value)));
+        wrong.map(|path| (*path, expected))
+    };
     let sections = ["", "/cluster", "/mesh", "/mesh/exposure", "/mesh/gateway", "/mesh/service"];
-    match sections.iter().find(|path| values.pointer(path).is_some_and(|section| !section.is_object())) {
-        Some(path) => Err(Failure::message(
-            Exit::Usage,
-            format!("{origin}: values{} must be a map of fields", path.replace('/', ".")),
-        )),
-        None => Ok(values),
-    }
+    let found = [
+        check(&sections, "a map of fields", Value::is_object),
+        check(&["/mesh/peers"], "a list", |peers| peers.is_array() || peers.is_null()),
+        check(&["/members/storage/size", "/backups/storage/size"], "a size such as 10Gi", |size| {
+            size.is_null() || quantity::bytes(size).is_ok()
+        }),
+        check(&["/mesh/exposure/address"], "a host without a port", |host| {
+            host.as_str().is_none_or(|host| !host.contains(':') || host.parse::<Ipv6Addr>().is_ok())
+        }),
+    ];
+    found.into_iter().flatten().next()
+}
+
+fn checked(origin: &str, values: Value) -> Result<Value, Failure> {
+    let Some((path, expected)) = mistake(&values) else { return Ok(values) };
+    Err(Failure::message(
+        Exit::Usage,
+        format!("{origin}: values{} must be {expected}", path.replace('/', ".")),
+    ))
 }
 
 /// Reads a values file.
@@ -54,6 +72,14 @@ fn assignment(argument: &str) -> Result<Value, Failure> {
         )
     };
     let (path, text) = argument.split_once('=').ok_or_else(wrong)?;
+    // Helm gives these forms another meaning.
+    let several =
+        !text.starts_with(['[', '{', '"']) && text.split(',').skip(1).any(|part| part.contains('='));
+    if several || path.contains('[') || (text.starts_with('{') && text != "{}" && !text.contains(':')) {
+        return Err(wrong().hint(
+            r#"use one --set for each value; write a list as [a, b], and such a text as 'PATH="a,b=c"'"#,
+        ));
+    }
     let value = if text.starts_with(['[', '{']) {
         serde_saphyr::from_str(text).map_err(|_| wrong())?
     } else {

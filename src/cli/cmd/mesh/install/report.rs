@@ -33,7 +33,7 @@ pub(super) fn report(sites: &[Site], common: &Common, removed: Option<&str>) -> 
 fn line(cluster: &Value) -> String {
     let zones: Vec<_> = items(&cluster["zones"]).map(text).collect();
     let gateway = match text(&cluster["gateway"]) {
-        "" => String::new(),
+        "" => format!(", exposure {}", text(&cluster["exposure"])),
         "chart" => ", gateway of the chart".to_owned(),
         name => format!(", Gateway {name}"),
     };

@@ -175,6 +175,7 @@ impl Site {
         json!({
             "name": self.name(), "context": self.cluster.context, "endpoint": self.endpoint,
             "zones": cluster.get("zones").cloned().unwrap_or_else(|| json!([cluster["zone"]])),
+            "exposure": self.values["mesh"]["exposure"]["mode"].as_str().unwrap_or("PodNetwork"),
             "gateway": route.or_else(|| self.has_gateway().then(|| "chart".to_owned())),
         })
     }

@@ -70,6 +70,11 @@ fn what_would_split_a_mesh_is_refused() {
         (both(), "cluster.name=east", "another cluster.name"),
         (both(), "mesh.gateway.parentRef.name=edge", "cut off"),
         (both(), "mesh=7", "must be a map"),
+        (both(), "mesh.peers=x", "must be a list"),
+        (both(), "backups.storage.size=10GB", "a size such as"),
+        (both(), "mesh.exposure.address=192.0.2.1:8443", "without a port"),
+        (both(), "image.tag=dev,replicas=1", "one --set for each"),
+        (both(), "mesh.peerCIDRs={10.0.0.0/8}", "[a, b]"),
         (vec![installed(&one[0]), new("south")], "a=b", "cluster west of this mesh"),
         (vec![new("gke_a_prod"), new("gke_b_prod")], "a=b", "both cluster prod"),
         (vec![Site { bundle: json!({"east.json": "{}"}), ..new("east") }], "a=b", "earlier installation"),
@@ -104,4 +109,23 @@ fn a_missing_storage_class_is_named() {
         &json!([{"metadata": {"name": "fast"}}]),
     );
     assert_eq!(problems, ["there is no default storage class; set backups.storage.class to one of fast"]);
+}
+
+#[test]
+fn a_choice_of_a_gateway_is_never_ignored() {
+    let accepted = |choice: &str| {
+        let request = Request { gateway: Some(choice.to_owned()), ..Request::default() };
+        values::plan(&mut mesh(&[]).iter().map(installed).collect::<Vec<_>>(), &request).is_ok()
+    };
+    assert_eq!(["chart", "edge/other"].map(accepted), [true, false]);
+}
+
+#[test]
+fn only_charts_that_the_command_has_written_are_replaced() {
+    let (output, sites) = (tempfile::tempdir().unwrap(), planned(vec![new("east")], &[]).unwrap());
+    std::fs::create_dir_all(output.path().join("charts/quorate")).unwrap();
+    let refusal = folder::check(output.path(), &sites, None).unwrap_err().to_string();
+    assert!(refusal.contains("would be replaced"), "{refusal}");
+    folder::store(output.path(), &sites, None).unwrap();
+    folder::check(output.path(), &sites, None).unwrap();
 }

@@ -128,6 +128,15 @@ pub(super) fn plan(sites: &mut [Site], request: &Request) -> Result<(), Failure>
     for site in sites.iter_mut() {
         expose(site, request.gateway.as_deref())?;
     }
+    if let Some(choice) = &request.gateway
+        && !sites.iter().any(|site| uses_gateway(&site.values, choice))
+    {
+        return Err(refusal(
+            Exit::Usage,
+            format!("--gateway {choice} would have no effect: no cluster chooses a gateway now"),
+            "leave it out; a single cluster chooses with `mesh add`, and mesh.gateway.parentRef holds an earlier choice",
+        ));
+    }
     let moves = |site: &&Site| {
         site.installed.as_ref().is_none_or(|before| has_gateway(before) != has_gateway(&site.values))
     };
@@ -208,6 +217,13 @@ fn members_use_gateway(values: &Value) -> bool {
 
 fn has_gateway(values: &Value) -> bool {
     members_use_gateway(values) || values["mesh"]["gateway"]["enabled"] == true
+}
+
+/// Whether a release has the gateway that `--gateway` names.
+fn uses_gateway(values: &Value, choice: &str) -> bool {
+    let parent = &values["mesh"]["gateway"]["parentRef"];
+    let used = parent["name"].as_str().map(|name| format!("{}/{name}", text(&parent["namespace"])));
+    has_gateway(values) && used.as_deref().unwrap_or("chart") == choice
 }
 
 /// Chooses how other clusters enter a site.
