@@ -149,7 +149,7 @@ pub(crate) fn translate(
         return Ok(None);
     };
     let quota = quantity(&spec["etcd"]["quota"]).unwrap_or_else(|| QUOTA.to_owned());
-    let quota = quantity::bytes(&quota.into()).ok();
+    let quota = quantity::amount(&quota).and_then(|bytes| format!("{bytes:.0}").parse::<u64>().ok());
     let period = spec["backup"]["deltaSnapshotPeriod"].as_str().and_then(|text| text.parse().ok());
     // Several voters are defragmented whenever that is due, since clients do not notice it.
     let window = spec["etcd"]["defragmentationSchedule"].as_str().filter(|_| members == 1);
