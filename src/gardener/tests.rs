@@ -98,6 +98,17 @@ fn only_a_single_voter_waits_for_the_schedule_of_defragmentation() {
 }
 
 #[test]
+fn a_quota_is_read_as_kubernetes_writes_it() {
+    for (quota, bytes) in
+        [("1.1Gi", 1_181_116_006), ("1181116006400m", 1_181_116_006), ("2e9", 2_000_000_000)]
+    {
+        let mut etcd = etcd(1);
+        etcd.data["spec"]["etcd"]["quota"] = json!(quota);
+        assert_eq!(translated(&etcd, None).unwrap().data["spec"]["etcd"]["quotaBytes"], bytes, "{quota}");
+    }
+}
+
+#[test]
 fn every_field_that_would_be_ignored_is_named() {
     let mut wrong = etcd(1);
     wrong.data["spec"]["etcd"]["bootstrapWithExistingCluster"] = json!({});
