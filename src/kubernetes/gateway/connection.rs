@@ -1,12 +1,14 @@
 //! One connection through the gateway: its name is read, and its bytes are copied unchanged.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::io;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::net::sockopt;
+use rustix::pipe::{self, PipeFlags, SpliceFlags};
 use rustls::server::Acceptor;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
@@ -14,13 +16,32 @@ use super::routes::Hello;
 
 /// Several times the size of a ClientHello with post-quantum keys.
 const MAX_HELLO: usize = 16 << 10;
-const BUFFER_SIZE: usize = 128 << 10;
+const PIPE_SIZE: usize = 256 << 10;
 /// The interval of TCP keepalives, which end the connections of a lost node.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
 thread_local! {
-    /// Nearly all of many thousand connections are idle at any moment, so they have no buffers of their own.
-    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_SIZE]);
+    /// Nearly all of many thousand connections are idle at any moment, so they share an empty pipe.
+    static SPARE: Cell<Option<Pipe>> = const { Cell::new(None) };
+}
+
+/// Takes bytes from one socket to another without a copy.
+struct Pipe {
+    reader: OwnedFd,
+    writer: OwnedFd,
+}
+
+impl Pipe {
+    fn new() -> io::Result<Self> {
+        let (reader, writer) = pipe::pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        // The kernel limits the pipes of a user, and a smaller one works too.
+        pipe::fcntl_setpipe_size(&writer, PIPE_SIZE).ok();
+        Ok(Self { reader, writer })
+    }
+}
+
+fn splice(from: impl AsFd, to: impl AsFd) -> io::Result<usize> {
+    Ok(pipe::splice(from, None, to, None, PIPE_SIZE, SpliceFlags::NONBLOCK)?)
 }
 
 /// Reads the ClientHello. Returns it with all bytes that were read.
@@ -68,19 +89,18 @@ pub(super) async fn forward(mut client: TcpStream, mut backend: TcpStream, first
 async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
     loop {
         from.readable().await?;
-        let unsent = BUFFER.with_borrow_mut(|buffer| {
-            let length = from.try_read(buffer)?;
-            let bytes = buffer.get(..length).filter(|bytes| !bytes.is_empty());
-            // `write_all` below waits if the socket is full, and reports any other error.
-            Ok::<_, io::Error>(
-                bytes.map(|bytes| bytes.get(to.try_write(bytes).unwrap_or(0)..).unwrap_or_default().to_vec()),
-            )
-        });
-        match unsent {
-            Ok(Some(unsent)) => to.write_all(&unsent).await?,
-            Ok(None) => return to.shutdown().await,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
+        let (source, target, pipe) = (from.as_ref(), to.as_ref(), SPARE.take().map_or_else(Pipe::new, Ok)?);
+        let read = source.try_io(Interest::READABLE, || splice(source, &pipe.writer));
+        let mut unsent = *read.as_ref().unwrap_or(&0);
+        // An error or a cancellation closes the pipe, so that no other connection gets its bytes.
+        while unsent > 0 {
+            unsent -= target.async_io(Interest::WRITABLE, || splice(&pipe.reader, target)).await?;
+        }
+        SPARE.set(Some(pipe));
+        match read {
+            Ok(0) => return to.shutdown().await,
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+            _ => {}
         }
         // A raft snapshot must not delay the heartbeats of other federations.
         tokio::task::consume_budget().await;
@@ -123,6 +143,38 @@ mod tests {
         let (mut client, mut gateway) = pair().await;
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         assert!(hello(&mut gateway).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn the_unsent_bytes_of_a_connection_reach_no_other() {
+        for cancelled in [false, true] {
+            let ((mut client, front), (back, backend)) = (pair().await, pair().await);
+            let mut stuck = Box::pin(forward(front, back, Vec::new()));
+            // The backend reads nothing, so the connection keeps the pipe in the end.
+            let fill = async {
+                let chunk = vec![1; 1 << 20];
+                while let Ok(written) =
+                    tokio::time::timeout(Duration::from_millis(200), client.write_all(&chunk)).await
+                {
+                    written.unwrap();
+                }
+            };
+            tokio::select! {
+                ended = &mut stuck => panic!("{ended:?}"),
+                () = fill => {}
+            }
+            drop(backend);
+            assert!(cancelled || (&mut stuck).await.is_err());
+            drop(stuck);
+
+            let ((mut client, mut front), (mut back, mut backend)) = (pair().await, pair().await);
+            client.write_all(b"own").await.unwrap();
+            drop(client);
+            let mut received = Vec::new();
+            tokio::try_join!(copy(front.split().0, back.split().1), backend.read_to_end(&mut received))
+                .unwrap();
+            assert!(received == b"own");
+        }
     }
 
     #[tokio::test]

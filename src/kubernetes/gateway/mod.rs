@@ -37,8 +37,8 @@ const MAX_PENDING: usize = 1_024;
 /// How long connections are still accepted after the signal to stop, until load balancers send them elsewhere.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// How long a peer of a stopped member waits for the end of its connection. etcd dials again at once, dozens of times a
-/// second for each member, and pays for a TLS handshake each time because the gateway has accepted the connection.
+/// How long a peer of a stopped member waits for the end of its connection. etcd has no backoff of its own, and
+/// begins a TLS handshake at each attempt because the gateway has accepted the connection.
 const PEER_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The settings of a gateway.
