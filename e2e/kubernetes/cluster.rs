@@ -345,3 +345,20 @@ pub(crate) async fn until<T>(
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
 }
+
+/// A policy with the name of the namespace, and its binding: the `requests` are denied unless the CEL `rule` holds.
+pub(crate) fn admission_policy(requests: &Value, rule: &str) -> String {
+    let object = |kind: &str, spec: Value| {
+        json!({
+            "apiVersion": "admissionregistration.k8s.io/v1", "kind": kind, "metadata": {"name": namespace()}, "spec": spec,
+        })
+    };
+    let policy =
+        json!({"matchConstraints": {"resourceRules": [requests]}, "validations": [{"expression": rule}]});
+    let binding = json!({"policyName": namespace(), "validationActions": ["Deny"]});
+    format!(
+        "{}{}",
+        object("ValidatingAdmissionPolicy", policy),
+        object("ValidatingAdmissionPolicyBinding", binding)
+    )
+}

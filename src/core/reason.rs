@@ -284,6 +284,9 @@ codes! {
     /// The agent cannot use the FederatedEtcd, although the API server has accepted it.
     SpecRejected, None, "site {site} has rejected the FederatedEtcd: {place}",
         "correct it in every cluster; nothing was changed";
+    /// The FederatedEtcd is deleted with `quorate.dev/orphan=true`, but still owns objects of its members.
+    OrphanFailed, None, "site {site} cannot remove the owner references from the objects of its members: {place}",
+        "let the API server accept that change; the agent tries again every few seconds";
     /// A site of the effective spec has no FederatedEtcd of this name.
     SpecAbsent, Some(Rule::I13), "site {site} holds no FederatedEtcd of this name",
         "apply the same file there; an empty, missing or unmounted manifest folder is never a deletion";

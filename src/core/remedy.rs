@@ -361,6 +361,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::PortInUse
         | C::StateNotWritable
         | C::DiskFull
+        | C::OrphanFailed
         | C::HostFault => vec![case.repair(Fault::Member)],
         C::LearnerTooOld | C::VersionUnsafe | C::EtcdMissing | C::EtcdTooOld | C::EtcdOtherVersion => {
             vec![case.repair(Fault::Program), correct("spec.version")]

@@ -7,7 +7,7 @@ use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::json;
 
 use crate::case::{Case, Measured};
-use crate::cluster::{Cluster, SYSTEM, namespace, until};
+use crate::cluster::{Cluster, SYSTEM, admission_policy, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 
@@ -49,7 +49,7 @@ fn drift(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// Releases a federation with an annotation: the object is deleted at once, and everything that belonged to it stays.
+/// Releases a federation with an annotation: the object is deleted, and everything that belonged to it stays.
 fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let (east, single) = (&clusters[..1], json!({"members": 1, "allowSingleVoter": true}));
@@ -60,7 +60,7 @@ fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let uid = mesh::status(&east[0], "orphan").await?["uid"].clone();
         let annotate = ["annotate", "federatedetcd", "orphan", "-n", namespace(), "quorate.dev/orphan=true"];
         east[0].kubectl(&annotate).await?;
-        east[0].kubectl(&["delete", "federatedetcd", "orphan", "-n", namespace(), "--timeout=60s"]).await?;
+        delete_against_a_policy(&east[0], "orphan").await?;
         // Objects with an owner would be deleted within seconds.
         tokio::time::sleep(Duration::from_secs(10)).await;
         writes.go_on().await?;
@@ -72,6 +72,37 @@ fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         Ok(measured)
     }
     .boxed_local()
+}
+
+/// Deletes a federation while a policy demands that StatefulSets have owners. It goes as soon as the policy does.
+async fn delete_against_a_policy(cluster: &Cluster, name: &str) -> Result<()> {
+    let sets = json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["statefulsets"]});
+    let rule = format!("request.namespace != '{}' || has(object.metadata.ownerReferences)", namespace());
+    cluster.apply(&admission_policy(&sets, &rule)).await?;
+    let (set, patch) =
+        (format!("statefulset/{name}-east-0"), r#"--patch={"metadata":{"ownerReferences":null}}"#);
+    until("the effect of the policy", SOON, async || {
+        let patched = cluster
+            .kubectl(&["patch", &set, "-n", namespace(), "--type=merge", patch, "--dry-run=server"])
+            .await;
+        Ok(patched.is_err().then_some(()))
+    })
+    .await?;
+    delete(cluster, name).await?;
+    until("the reason OrphanFailed", SOON, async || {
+        Ok(mesh::status(cluster, name).await?["conditions"]
+            .to_string()
+            .contains("OrphanFailed")
+            .then_some(()))
+    })
+    .await?;
+    cluster
+        .kubectl(&["delete", "validatingadmissionpolicybinding,validatingadmissionpolicy", namespace()])
+        .await?;
+    cluster
+        .kubectl(&["wait", "--for=delete", "federatedetcd", name, "-n", namespace(), "--timeout=60s"])
+        .await
+        .map(drop)
 }
 
 fn again(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::bare::{Agent, SITE};
 use crate::case::{Case, Measured};
-use crate::cluster::{Cluster, namespace, until};
+use crate::cluster::{Cluster, admission_policy, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::namespaces;
 
@@ -133,23 +133,12 @@ fn unrenewed(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         let first = until("a Lease", SOON, lease).await?;
         until("its renewal", SOON, async || Ok(lease().await?.filter(|now| *now != first))).await?;
 
-        let (version, metadata) = ("admissionregistration.k8s.io/v1", json!({"name": namespace()}));
         let leases = json!({
             "apiGroups": ["coordination.k8s.io"], "apiVersions": ["v1"], "operations": ["UPDATE"],
             "resources": ["leases"], "resourceNames": ["quorate"],
         });
-        let policy = json!({
-            "apiVersion": version, "kind": "ValidatingAdmissionPolicy", "metadata": metadata,
-            "spec": {
-                "matchConstraints": {"resourceRules": [leases]},
-                "validations": [{"expression": format!("request.namespace != '{}'", namespace())}],
-            },
-        });
-        let binding = json!({
-            "apiVersion": version, "kind": "ValidatingAdmissionPolicyBinding", "metadata": metadata,
-            "spec": {"policyName": namespace(), "validationActions": ["Deny"]},
-        });
-        server.apply(&format!("{policy}\n---\n{binding}")).await?;
+        let rule = format!("request.namespace != '{}'", namespace());
+        server.apply(&admission_policy(&leases, &rule)).await?;
         let two_renewals = async || tokio::time::sleep(Duration::from_millis(2 * RENEW_MS)).await;
         until("a Lease that is not renewed", SOON, async || {
             let before = lease().await?;

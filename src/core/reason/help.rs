@@ -264,6 +264,7 @@ impl Code {
                 "nothing is acknowledged or started whose state could not be written first; the write is retried every few \
                  seconds, and other federations of this agent keep running where possible"
             }
+            Self::OrphanFailed => "the finalizer keeps the FederatedEtcd, and its members keep running",
             Self::SpecRejected => "the last valid spec stays effective, and its members keep running",
             Self::NamespaceTerminating => {
                 "the members of the other sites keep running and keep this one listed; once namespace and FederatedEtcd are \
@@ -445,6 +446,7 @@ impl Code {
             | Self::DeletionWaits
             | Self::NamespaceTerminating
             | Self::SpecRejected
+            | Self::OrphanFailed
             | Self::Paused
             | Self::Deleted
             | Self::NameTaken

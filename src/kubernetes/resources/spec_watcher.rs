@@ -34,6 +34,8 @@ use crate::watch::{Namespaces, events_of};
 /// Number of attempts to write the finalizer, and the delay between them.
 const TRIES: usize = 5;
 const RECONCILE_RETRY: Duration = Duration::from_secs(1);
+/// The delay between attempts to orphan the objects of members.
+const ORPHAN_RETRY: Duration = Duration::from_secs(5);
 
 /// Passes the spec of each `FederatedEtcd` to the registry, and starts the task that writes its status.
 pub(crate) struct SpecWatcher {
@@ -49,6 +51,8 @@ pub(crate) struct SpecWatcher {
     /// The last state of each object, and the federations whose status is written.
     known: Arc<Mutex<Watched>>,
 }
+
+type Objects = BTreeMap<FederationKey, DynamicObject>;
 
 #[derive(Default)]
 struct Watched {
@@ -169,18 +173,36 @@ impl SpecWatcher {
         let config = watcher::Config::default().page_size(PAGE);
         let (mut events, mut listed) =
             (events_of(api.clone(), config, "changes of specs are not seen"), Listed::default());
-        while let Some(event) = events.next().await {
+        // Retried in this loop, so that an attempt never overtakes a newer state of its object.
+        let mut failed_orphans = Objects::new();
+        let mut retry = tokio::time::interval(ORPHAN_RETRY);
+        loop {
+            let event = tokio::select! {
+                event = events.next() => event,
+                _ = retry.tick(), if !failed_orphans.is_empty() => {
+                    for (key, object) in std::mem::take(&mut failed_orphans) {
+                        self.orphan(key, &object, &mut failed_orphans).await;
+                    }
+                    retry.reset();
+                    continue;
+                }
+            };
+            let Some(event) = event else { return };
             match event {
                 watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
                     listed.names(&object);
-                    self.on_apply(&object).await;
+                    self.on_apply(&object, &mut failed_orphans).await;
                 }
                 watcher::Event::Delete(object) => {
                     let Some(key) = key(&object) else { continue };
                     listed.there.remove(&key);
+                    failed_orphans.remove(&key);
                     self.on_delete(&key, orphans(&object)).await;
                 }
-                watcher::Event::Init => listed.begins(),
+                watcher::Event::Init => {
+                    failed_orphans.clear();
+                    listed.begins();
+                }
                 watcher::Event::InitDone => {
                     for (key, orphan) in std::mem::take(&mut listed.before) {
                         self.on_delete(&key, orphan).await;
@@ -192,8 +214,9 @@ impl SpecWatcher {
         }
     }
 
-    async fn on_apply(&self, object: &DynamicObject) {
+    async fn on_apply(&self, object: &DynamicObject, failed_orphans: &mut Objects) {
         let Some(key) = key(object) else { return };
+        failed_orphans.remove(&key);
         let asked = object.annotations().get(names::RECONCILE).cloned();
         let before = self.known.lock().await.asked.insert(key.clone(), asked.clone());
         // A new object is reconciled anyway.
@@ -209,15 +232,7 @@ impl SpecWatcher {
             Declaration::Wrong(problem) => self.reject(object, &key, problem).await,
             Declaration::Go { orphan: true } => {
                 tracing::warn!(federation = %key, "deleting the FederatedEtcd without its members, as annotated");
-                match self.member_objects.disown(&key, self.policies).await {
-                    Ok(()) => self.hold(object, false).await,
-                    // The object and its members stay; the next change of the object or its annotations tries again.
-                    Err(error) => {
-                        let problem = format!("cannot release its members: {error}");
-                        self.fail(&key, observed(object, Request::FailedRelease(problem.clone())), problem)
-                            .await;
-                    }
-                }
+                self.orphan(key, object, failed_orphans).await;
             }
             Declaration::Go { orphan: false } => {
                 self.report(&key, observed(object, Request::Deletion)).await;
@@ -228,6 +243,17 @@ impl SpecWatcher {
                 }
             }
         }
+    }
+
+    /// Lets the object go without its members. If that fails, both stay, and the object is added to `failed`.
+    async fn orphan(&self, key: FederationKey, object: &DynamicObject, failed: &mut Objects) {
+        let Err(error) = self.member_objects.disown(&key, self.policies).await else {
+            return self.hold(object, false).await;
+        };
+        let reason = Reason::new(Code::OrphanFailed).site(&self.here.0).detail(error.to_string());
+        let problem = format!("cannot release its members: {error}");
+        self.fail(&key, observed(object, Request::FailedOrphan(Box::new(reason))), problem).await;
+        failed.insert(key, object.clone());
     }
 
     async fn apply_declaration(&self, object: &DynamicObject, key: &FederationKey, manifest: Manifest) {

@@ -47,7 +47,7 @@ pub(crate) enum Request {
     Spec(Digest),
     Deletion,
     /// A deletion without the members, and why it has failed.
-    FailedRelease(String),
+    FailedOrphan(Box<Reason>),
     Rejected(Box<Reason>),
 }
 
@@ -108,7 +108,8 @@ impl StatusWriter {
     /// Writes the status of a rejected object that has no federation, until that succeeds or the object is another one.
     pub(crate) async fn reject(self, site: SiteName, observed: Observed) {
         let nothing = Published::new(&Names { site, federation: self.key.clone() });
-        let [reconciling, stalled] = self.convergence(&nothing, &observed.request).conditions(0);
+        // It is written only once, so a fault has no grace.
+        let [reconciling, stalled] = self.convergence(&nothing, &observed.request).conditions(FAULT_GRACE_MS);
         let ready =
             Condition { kind: ConditionType::Ready, status: ConditionStatus::False, ..stalled.clone() };
         let status =
@@ -122,9 +123,7 @@ impl StatusWriter {
     fn convergence(&self, published: &Published, request: &Request) -> Convergence {
         match request {
             Request::Deletion => Convergence::underway("the FederatedEtcd is being deleted"),
-            Request::FailedRelease(problem) => {
-                Convergence::underway(format!("{problem}; a change of any annotation tries again"))
-            }
+            Request::FailedOrphan(reason) => Convergence::Fault(Reason::clone(reason)),
             Request::Rejected(reason) => Convergence::Refused(Reason::clone(reason)),
             Request::Spec(digest) => {
                 match (Convergence::of(published, *digest), self.unready(&published.status)) {
@@ -139,12 +138,16 @@ impl StatusWriter {
 
     /// A pod of a local member to which the client Service does not lead.
     fn unready(&self, status: &Status) -> Option<String> {
-        let mut pods = status.members.iter().map(|member| names::pod(&member.name));
-        pods.find(|name| {
-            self.cache
-                .pods
-                .get(self.key.namespace.as_str(), name)
-                .is_some_and(|pod| !exposure::is_ready(&pod))
+        let serves = status
+            .conditions
+            .iter()
+            .any(|found| (found.kind, found.status) == (ConditionType::Ready, ConditionStatus::True));
+        status.members.iter().find_map(|member| {
+            let name = names::pod(&member.name);
+            // A member counts as alive for some seconds after its pod has gone. An external one is named by host and port.
+            let expected = serves && member.site == status.observed_from && !member.name.contains(':');
+            let pod = self.cache.pods.get(self.key.namespace.as_str(), &name);
+            pod.map_or(expected, |pod| !exposure::is_ready(&pod)).then_some(name)
         })
     }
 
