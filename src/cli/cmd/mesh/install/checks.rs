@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::cluster::{items, text};
+use super::charts;
+use super::cluster::{Cluster, items, text};
 use super::site::Site;
 use crate::failure::Failure;
 
@@ -20,13 +21,28 @@ pub(super) async fn problems(site: &Site, installs: bool) -> Result<Vec<String>,
     let mut found = classes.map(|classes| storage(&site.values, &classes["items"])).unwrap_or_default();
     if installs {
         found.extend(rights(site).await?);
+        found.extend(pending(site));
     }
     if !site.parent().is_null() && site.endpoint.is_none() {
         let [namespace, name, listener] =
             ["namespace", "name", "sectionName"].map(|field| text(&site.parent()[field]));
-        found.push(format!("there is no Gateway {namespace}/{name} with an address and a listener {listener} for TLS passthrough; repair it, or choose another one with mesh.gateway.parentRef or, for a new cluster, with --gateway"));
+        found.push(format!("there is no Gateway {namespace}/{name} with an address and a listener {listener} for TLS passthrough; repair it; a cluster whose members are not behind it yet can choose another one with mesh.gateway.parentRef"));
     }
     Ok(found.into_iter().map(|problem| format!("{}: {problem}", site.name())).collect())
+}
+
+/// The releases that helm would refuse to change, because another helm runs or was killed.
+pub(super) fn pending(site: &Site) -> impl Iterator<Item = String> {
+    let Cluster { context, namespace, release, .. } = &site.cluster;
+    items(&site.releases).filter_map(move |found| {
+        let [name, status, revision] = ["name", "status", "revision"].map(|field| text(&found[field]));
+        ([release, charts::CRDS].contains(&name) && status.starts_with("pending-")).then(|| {
+            format!(
+                "release {name} is {status}; if no helm works on it, this completes it: \
+                 helm rollback {name} {revision} --kube-context {context} --namespace {namespace}"
+            )
+        })
+    })
 }
 
 pub(super) fn storage(values: &Value, classes: &Value) -> Vec<String> {

@@ -19,6 +19,8 @@ pub(super) struct Site {
     pub(super) installed: Option<Value>,
     /// The version of quorate in that release.
     pub(super) version: Option<String>,
+    /// What `helm list` prints for its namespace.
+    pub(super) releases: Value,
     pub(super) kubernetes: String,
     pub(super) nodes: Value,
     /// Its gateways of the Gateway API, and the version of `TLSRoute` that it serves.
@@ -61,8 +63,17 @@ impl Site {
         let bundles = cluster.get(&["configmaps", "--selector=quorate.dev/kind=bundle"]).await?;
         let bundle = bundles["items"][0]["data"].clone();
         let kubernetes = text(&server["gitVersion"]).to_owned();
-        let mut site =
-            Self { cluster, given_name, installed, version, kubernetes, nodes, bundle, ..Self::default() };
+        let mut site = Self {
+            cluster,
+            given_name,
+            installed,
+            version,
+            releases,
+            kubernetes,
+            nodes,
+            bundle,
+            ..Self::default()
+        };
         site.read_gateways().await?;
         Ok(site)
     }

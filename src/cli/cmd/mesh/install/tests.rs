@@ -129,3 +129,20 @@ fn only_charts_that_the_command_has_written_are_replaced() {
     folder::store(output.path(), &sites, None).unwrap();
     folder::check(output.path(), &sites, None).unwrap();
 }
+
+#[test]
+fn an_interrupted_release_is_named_with_the_way_out() {
+    let release = |name, status| json!({"name": name, "status": status, "revision": "3"});
+    let mut site = new("east");
+    site.cluster.release = "quorate".to_owned();
+    site.releases = json!([
+        release("quorate", "pending-upgrade"),
+        release("quorate-crds", "failed"),
+        release("other", "pending-install")
+    ]);
+    let found: Vec<_> = checks::pending(&site).collect();
+    assert!(
+        matches!(&found[..], [only] if only.contains("helm rollback quorate 3 --kube-context east")),
+        "{found:?}"
+    );
+}
