@@ -63,11 +63,14 @@ async fn ten(clusters: Vec<Cluster>, mut traefiks: Vec<Traefik>) -> Result<Measu
     writes.none_failed_but_dropped().context("during the change of the mode")?;
     let changed = writes.done().await?;
 
-    let others: String =
-        NAMES[1..].iter().map(|name| mesh::federation(name, &clusters, &json!({})).to_string()).collect();
-    try_join_all(clusters.iter().map(|cluster| cluster.apply(&others))).await?;
-    for name in NAMES {
-        mesh::until_settled(&clusters, name, 3, SOON).await?;
+    // Two processors cannot start 27 pods at once beside three API servers.
+    for names in NAMES[1..].chunks(3) {
+        let file: String =
+            names.iter().map(|name| mesh::federation(name, &clusters, &json!({})).to_string()).collect();
+        try_join_all(clusters.iter().map(|cluster| cluster.apply(&file))).await?;
+        for name in names {
+            mesh::until_settled(&clusters, name, 3, SOON).await?;
+        }
     }
     one_each().await?;
     only_members(&clusters[0], &installed["clusters"][0]["endpoint"]).await?;
