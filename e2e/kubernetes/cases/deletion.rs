@@ -81,11 +81,12 @@ async fn delete_against_a_policy(cluster: &Cluster, name: &str) -> Result<()> {
     cluster.apply(&admission_policy(&sets, &rule)).await?;
     let (set, patch) =
         (format!("statefulset/{name}-east-0"), r#"--patch={"metadata":{"ownerReferences":null}}"#);
-    until("the effect of the policy", SOON, async || {
-        let patched = cluster
-            .kubectl(&["patch", &set, "-n", namespace(), "--type=merge", patch, "--dry-run=server"])
-            .await;
-        Ok(patched.is_err().then_some(()))
+    // The policy of the chart refuses every other user.
+    let agent = format!("--as=system:serviceaccount:{SYSTEM}:quorate");
+    let attempt = ["patch", &set, "-n", namespace(), "--type=merge", patch, "--dry-run=server", &agent];
+    until("the effect of the policy", SOON, async || match cluster.kubectl(&attempt).await {
+        Err(error) if format!("{error:#}").contains(&rule) => Ok(Some(())),
+        other => other.map(|_| None),
     })
     .await?;
     delete(cluster, name).await?;
