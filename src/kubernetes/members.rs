@@ -310,7 +310,7 @@ impl MemberObjects {
         self.apply(federation, &objects::clients(&owner, &section)).await.map(|_| true)
     }
 
-    /// Routes clients to the pod of a slot, or away from it before its member is removed.
+    /// Routes clients to the pod of a slot, or away from it before its member is stopped or removed.
     pub(crate) async fn set_serving(
         &self,
         federation: &FederationKey,

@@ -62,6 +62,12 @@ impl Topology {
         self.remote.iter().filter(move |endpoint| !endpoint.clients.is_empty() && usable(&endpoint.slot))
     }
 
+    /// Whether the pod of a local slot is taken out of the client Service. For kube-proxy a `terminating` pod ranks with
+    /// the fallbacks until kubelet reports its failed probes, and in a busy cluster its etcd has stopped by then.
+    fn routes_away(&self, slot: &Slot, terminating: bool) -> bool {
+        self.leaves.contains(slot) || terminating && self.usable_fallbacks().next().is_some()
+    }
+
     /// The URL of a member for clients. A provided certificate need not have the names of single members.
     /// At a gateway the name of a member leads to its peer port.
     fn url(&self, federation: &FederationKey, slot: &Slot) -> String {
@@ -166,9 +172,9 @@ impl ClientAccess {
         // First, because the removal of the member does not wait for this.
         for slot in &now.slots {
             let pod = names::pod(&slot.name(&self.federation.name));
-            let pod = self.cache.pods.get(self.federation.namespace.as_str(), &pod);
-            let leaves = now.leaves.contains(slot);
-            if pod.is_some_and(|pod| exposure::leaves(&pod) != leaves) {
+            let Some(pod) = self.cache.pods.get(self.federation.namespace.as_str(), &pod) else { continue };
+            let leaves = now.routes_away(slot, pod.metadata.deletion_timestamp.is_some());
+            if exposure::leaves(&pod) != leaves {
                 self.member_objects.set_serving(&self.federation, slot, !leaves).await?;
             }
         }
@@ -285,6 +291,14 @@ mod tests {
         assert_eq!(sites(&now), ["west"], "nobody is known to be away");
         assert_eq!(sites(&Topology { fallbacks: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
         assert!(sites(&Topology { fallbacks: Some(vec![slot("north")]), ..now }).is_empty());
+    }
+
+    #[test]
+    fn clients_avoid_a_terminating_pod_if_there_is_a_fallback() {
+        let now = Topology { remote: vec![endpoint("west", &["10.0.0.2:2379"])], ..Topology::default() };
+        assert!(now.routes_away(&slot("east"), true));
+        assert!(!now.routes_away(&slot("east"), false));
+        assert!(!Topology { fallbacks: Some(Vec::new()), ..now }.routes_away(&slot("east"), true));
     }
 
     #[test]

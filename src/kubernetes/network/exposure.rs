@@ -91,7 +91,7 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
     conditions.any(|condition| condition.type_ == READY && condition.status == "True")
 }
 
-/// Whether clients are routed away from a pod because its member is about to be removed.
+/// Whether clients are routed away from a pod because it terminates, or its member is about to be removed.
 pub(crate) fn leaves(pod: &Pod) -> bool {
     pod.metadata
         .labels
