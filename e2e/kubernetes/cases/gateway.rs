@@ -63,7 +63,7 @@ async fn ten(clusters: Vec<Cluster>, mut traefiks: Vec<Traefik>) -> Result<Measu
     writes.none_failed_but_dropped().context("during the change of the mode")?;
     let changed = writes.done().await?;
 
-    // Two processors cannot start 27 pods at once beside three API servers.
+    // On two processors, 27 pods at once do not always start within the deadline.
     for names in NAMES[1..].chunks(3) {
         let file: String =
             names.iter().map(|name| mesh::federation(name, &clusters, &json!({})).to_string()).collect();
@@ -72,6 +72,7 @@ async fn ten(clusters: Vec<Cluster>, mut traefiks: Vec<Traefik>) -> Result<Measu
             mesh::until_settled(&clusters, name, 3, SOON).await?;
         }
     }
+    mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
     one_each().await?;
     only_members(&clusters[0], &installed["clusters"][0]["endpoint"]).await?;
     until("two fallbacks for each federation", SOON, async || {
