@@ -211,6 +211,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// Whether a condition is true.
+    pub fn holds(&self, kind: ConditionType) -> bool {
+        self.conditions.iter().any(|found| found.kind == kind && found.status == ConditionStatus::True)
+    }
+
     /// The planned work that is under way, or waits.
     pub fn due(&self) -> &[WorkStatus] {
         self.maintenance.as_ref().map_or(&[], |maintenance| &maintenance.due)

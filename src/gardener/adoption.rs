@@ -6,7 +6,7 @@
 use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 use quorate_api::crd::FederatedEtcd;
-use quorate_core::condition::{ConditionStatus, ConditionType, MemberStatus, Status};
+use quorate_core::condition::{ConditionType, MemberStatus};
 use quorate_core::federation::spec::AdoptMode;
 use quorate_core::id::PeerUrl;
 use quorate_core::reason::Code;
@@ -76,10 +76,6 @@ fn pod(name: &str, member: &MemberStatus) -> Option<String> {
     domain.starts_with(&format!("{name}-peer.")).then(|| pod.to_owned())
 }
 
-fn holds(status: &Status, kind: ConditionType) -> bool {
-    status.conditions.iter().any(|found| found.kind == kind && found.status == ConditionStatus::True)
-}
-
 pub(crate) const fn mode(phase: Phase, old: &DruidStatefulSet) -> AdoptMode {
     match phase {
         _ if old.replaced => AdoptMode::ReplaceStopped,
@@ -102,14 +98,14 @@ pub(crate) fn next(phase: Phase, old: &DruidStatefulSet, federation: &FederatedE
     let idle = federation.spec.adopt.as_ref().is_some_and(|adopt| adopt.mode == Some(mode))
         && status.operation.is_none();
     // The status is that of this mode, and of a list that a leader has returned.
-    let current = idle && report::effective(federation) && holds(&status, ConditionType::Quorate);
+    let current = idle && report::effective(federation) && status.holds(ConditionType::Quorate);
     let named = status.reason.as_ref().filter(|reason| reason.code == Code::AdoptMemberRuns);
     let named = named.and_then(|reason| Some(reason.member?.to_string()));
     let highest = format!("{name}-{}", old.replicas - 1);
     // That reason includes a verified backup (rule I17); the condition adds that backups continue.
     let is_due = external.iter().any(|(member, pod)| Some(&member.id) == named.as_ref() && *pod == highest)
         && status.members.iter().all(|member| member.role == "voter" && member.state == "alive")
-        && holds(&status, ConditionType::BackupReady);
+        && status.holds(ConditionType::BackupReady);
     let act = match mode {
         // Also if the adoption is stuck. The fence stays until the old members themselves list no other one.
         AdoptMode::Return if idle && external.len() == status.members.len() => Act::Leave,

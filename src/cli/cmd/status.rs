@@ -115,10 +115,6 @@ fn found(status: &Status, kind: ConditionType) -> Option<&Condition> {
     status.conditions.iter().find(|condition| condition.kind == kind)
 }
 
-fn holds(status: &Status, kind: ConditionType) -> bool {
-    found(status, kind).is_some_and(|condition| condition.status == ConditionStatus::True)
-}
-
 /// Whether it is deleted, or removed from this site: only its record and its data are here.
 pub(super) fn inactive(status: &Status) -> bool {
     status.reason.as_ref().is_some_and(|reason| matches!(reason.code, Code::Retired | Code::Deleted))
@@ -135,7 +131,7 @@ fn health(status: &Status) -> Health {
         Health::Hibernated
     } else if status.members.is_empty() {
         Health::NotBootstrapped
-    } else if !holds(status, ConditionType::Quorate) {
+    } else if !status.holds(ConditionType::Quorate) {
         Health::NoQuorum
     } else if status.arithmetic.margin <= 0 && status.arithmetic.voters > 1 {
         Health::AtLimit
@@ -215,7 +211,7 @@ fn dangers(status: &Status) -> String {
         (ConditionType::EpochConflict, "; TWO ETCD CLUSTERS SERVE THIS FEDERATION"),
         (ConditionType::DataLost, "; a member lost its data"),
     ];
-    words.into_iter().filter(|(kind, _)| holds(status, *kind)).map(|(_, word)| word).collect()
+    words.into_iter().filter(|(kind, _)| status.holds(*kind)).map(|(_, word)| word).collect()
 }
 
 /// The sites of voters whose agents are unreachable: the state of their members is not known here.

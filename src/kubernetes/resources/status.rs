@@ -138,10 +138,7 @@ impl StatusWriter {
 
     /// A pod of a local member to which the client Service does not lead.
     fn unready(&self, status: &Status) -> Option<String> {
-        let serves = status
-            .conditions
-            .iter()
-            .any(|found| (found.kind, found.status) == (ConditionType::Ready, ConditionStatus::True));
+        let serves = status.holds(ConditionType::Ready);
         status.members.iter().find_map(|member| {
             let name = names::pod(&member.name);
             // A member counts as alive for some seconds after its pod has gone. An external one is named by host and port.
