@@ -121,3 +121,8 @@
     - {figure: compact_memory_x, at_least: 50, what: how many times less memory it needs}
     - {figure: full_x, at_least: 8, what: how many times faster a full snapshot is}
     - {figure: full_memory_mib, at_most: 64, what: memory of a full snapshot}
+    - {figure: restore_encrypted_x, at_most: 1.2, what: how many times longer a restore takes with encryption}
+    - {figure: compact_encrypted_x, at_most: 1.2, what: how many times longer a compaction takes with encryption}
+    - {figure: full_encrypted_x, at_most: 1.2, what: how many times longer a full snapshot takes with encryption}
+    - {figure: diff_x, at_least: 30, what: how many times faster the difference of a prefix is than a restore and two reads}
+    - {figure: diff_memory_mib, at_most: 64, what: memory of that difference}

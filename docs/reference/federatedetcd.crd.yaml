@@ -143,10 +143,42 @@ spec:
                     - message: is not valid; see `quorate validate`
                       messageExpression: "'\"' + self + '\" is no name of a Secret'"
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                  encryption:
+                    description: Encrypts the backups in the clusters and in the store.
+                    nullable: true
+                    properties:
+                      identitySecret:
+                        description: |-
+                          The name of the Secret with the private keys, present and former ones. A cluster without it keeps copies, and
+                          checks them by their checksums.
+                        maxLength: 253
+                        nullable: true
+                        type: string
+                      recipients:
+                        description: |-
+                          The public keys (`age1…`) for new files. Each of their private keys opens them. Absent: new files are not
+                          encrypted.
+                        items:
+                          pattern: ^age1[a-z0-9]{58}$
+                          type: string
+                        maxItems: 8
+                        minItems: 1
+                        nullable: true
+                        type: array
+                        x-kubernetes-list-type: atomic
+                    type: object
                   fullIntervalSeconds:
                     description: "Seconds between two full backups, at least 600. Absent: 43200, twice a day."
                     format: int32
                     minimum: 600.0
+                    nullable: true
+                    type: integer
+                  keepChangesHours:
+                    description: |-
+                      Hours for which every change is kept, so that any second can be restored. The clusters keep less if their room
+                      is used up. Absent: 24.
+                    format: int32
+                    minimum: 0.0
                     nullable: true
                     type: integer
                   maxAgeSeconds:
@@ -214,6 +246,62 @@ spec:
                     nullable: true
                     type: array
                     x-kubernetes-list-type: set
+                  from:
+                    description: "The backup to start with. Absent: etcd starts empty."
+                    nullable: true
+                    properties:
+                      at:
+                        description: |-
+                          The state at this time, with its zone: `2026-12-29T08:00:00Z`, `2026-12-29 08:00 Europe/Berlin`. Absent: the
+                          newest state.
+                        maxLength: 128
+                        nullable: true
+                        type: string
+                      credentials:
+                        description: "The name of the Secret with the credentials for this store. Absent: those of `spec.backup`."
+                        maxLength: 253
+                        nullable: true
+                        type: string
+                      federation:
+                        description: "Instead of a store: another federation in this namespace, whose backups at the sites are read."
+                        maxLength: 63
+                        nullable: true
+                        type: string
+                      identitySecret:
+                        description: "The name of the Secret with the private keys for an encrypted backup. Absent: that of `spec.backup.encryption`."
+                        maxLength: 253
+                        nullable: true
+                        type: string
+                      of:
+                        description: "The backup to use if there are several: a name in the column OF of `quorate snapshot list`."
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                      raiseRevisions:
+                        description: |-
+                          Raises the revisions by a billion, so that clients that have outlived the earlier etcd list all keys again.
+                          Absent: revisions, history and HashKV are those of the backup.
+                        nullable: true
+                        type: boolean
+                      revision:
+                        description: "Instead of a time: the state at this revision."
+                        format: int64
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                      store:
+                        description: >-
+                          The URL of a bucket or a folder with backups of quorate or of
+                          etcd-backup-restore, or that of a snapshot file.
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: name either a store or a federation
+                      rule: has(self.store) != has(self.federation)
+                    - message: name either a time or a revision
+                      rule: "!has(self.at) || !has(self.revision)"
                   skipClusters:
                     description: |-
                       Clusters that need not agree to the bootstrap. They cannot vote on it afterwards either, but join later. List a
@@ -1011,6 +1099,20 @@ spec:
                     - Survivors
                     - Empty
                     type: string
+                  revision:
+                    description: >-
+                      Rolls back to this revision, even if etcd has quorum. The present state is
+                      backed up first.
+                    format: int64
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  revisionEpoch:
+                    description: "The epoch of that revision. Absent: the latest one that has it."
+                    format: int64
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                 required:
                 - confirm
                 - mode

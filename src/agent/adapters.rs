@@ -54,6 +54,12 @@ pub trait Runtime: Send + Sync + 'static {
         url: &str,
         name: Option<&str>,
     ) -> impl Future<Output = Result<Option<Variables>, Fault>> + Send;
+    /// The text with the private keys of this name.
+    fn identities(&self, name: &str) -> impl Future<Output = Result<String, Fault>> + Send;
+    /// Whether specs may come from people who must not read everything that the agent can (rule I22).
+    fn has_tenants(&self) -> bool {
+        false
+    }
     /// Whether the uid is not enough to claim backups without a label, because specs may come from tenants.
     fn needs_proof_of_ownership(&self) -> bool {
         false

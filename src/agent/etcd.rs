@@ -21,6 +21,7 @@ use quorate_link::etcd::sampler::{self, STATUS_TIMEOUT};
 use quorate_link::etcd::{EtcdClient, Sampler};
 use quorate_link::pki::{ExternalPeers, Leaf, Pair, Root, Scope, SitePki};
 use quorate_link::tls::{EtcdTls, ExternalTls};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
 use crate::fault::Fault;
@@ -51,6 +52,17 @@ pub struct Listen {
     pub host: Option<String>,
     /// The roots that verify this certificate; none = the client root of the site.
     pub roots: Option<PathBuf>,
+}
+
+/// The client port of a local member.
+#[derive(Serialize, Deserialize)]
+pub struct ClientPort {
+    /// The URL, with a host that its certificate has.
+    pub url: String,
+    /// The address to dial.
+    pub address: String,
+    /// The roots for its certificate, and the certificate and the key of the agent.
+    pub files: [PathBuf; 3],
 }
 
 /// Access to the members of an external etcd.
@@ -155,6 +167,19 @@ impl EtcdPorts {
         Some(self.sampler(slot).await?.client().clone())
     }
 
+    pub(crate) fn client_port(&self, slot: &Slot) -> Option<ClientPort> {
+        let Listen { address, client, host, roots, .. } = (self.listens)(slot)?;
+        let (address, Pair { cert, key }) =
+            (SocketAddr::new(address, client).to_string(), self.pki.etcd_client_pair());
+        let url =
+            host.map_or_else(|| format!("https://{address}"), |host| format!("https://{host}:{client}"));
+        Some(ClientPort {
+            url,
+            address,
+            files: [roots.unwrap_or_else(|| self.pki.root_path(Root::Client)), cert, key],
+        })
+    }
+
     async fn sampler(&self, slot: &Slot) -> Option<Arc<Sampler>> {
         let listen = (self.listens)(slot)?;
         // A recreated Service has another address.
@@ -164,12 +189,8 @@ impl EtcdPorts {
             known.asked = Clock::start();
             return Some(Arc::clone(&known.sampler));
         }
-        let Listen { address, client, metrics, host, roots } = listen.clone();
-        let at = SocketAddr::new(address, client).to_string();
-        let endpoint =
-            host.map_or_else(|| format!("https://{at}"), |host| format!("https://{host}:{client}"));
-        let roots = roots.unwrap_or_else(|| self.pki.root_path(Root::Client));
-        let pair = self.pki.etcd_client_pair();
+        let (Listen { address, metrics, .. }, pair) = (listen.clone(), self.pki.etcd_client_pair());
+        let ClientPort { url: endpoint, address: at, files: [roots, ..] } = self.client_port(slot)?;
         let made = self.pki.ensure(&Leaf::AgentEtcdClient, &pair);
         let tls = made
             .map_err(|error| error.to_string())

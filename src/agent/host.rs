@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use quorate_api::config::SiteConfig;
 use quorate_core::controller::Names;
 use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
-use quorate_core::id::FederationKey;
+use quorate_core::id::{FederationKey, Slot};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::peer_port::Permits;
 use quorate_link::pki::SitePki;
@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use crate::adapters::{Records, Runtime};
 use crate::adoption::{AdoptionFiles, credentials, external_peers};
 use crate::backup::Backups;
+use crate::backup::reader::Access;
 use crate::etcd::{EtcdPorts, ExternalAccess, Listens};
 use crate::federation::{Federation, Ports, Settings};
 use crate::handle::Handle;
@@ -56,6 +57,9 @@ pub struct Site {
     pub shutdown: Shutdown,
 }
 
+/// Returns the access to a federation, through the local voter of a slot.
+pub type Accessor = Arc<dyn Fn(Option<Slot>) -> BoxFuture<'static, Access> + Send + Sync>;
+
 /// A federation that was opened.
 pub struct Opened {
     /// Its task, not running yet.
@@ -64,6 +68,8 @@ pub struct Opened {
     pub handle: Handle,
     /// Its local members.
     pub members: Arc<dyn Members>,
+    /// For commands that read its backups.
+    pub access: Accessor,
     /// Stops its supervisors and their etcds, unless they are pods.
     pub stop: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
 }
@@ -145,12 +151,16 @@ impl Site {
             handle: handle.clone(),
             clock: *clock,
         });
-        shutdown
-            .spawn_until(Backups { names, runtime: Arc::clone(&runtime), etcd, peers, local_backups }.run());
+        let backups = Arc::new(Backups { names, runtime: Arc::clone(&runtime), etcd, peers, local_backups });
+        shutdown.spawn_until(Arc::clone(&backups).run());
+        let access: Accessor = Arc::new(move |voter| {
+            let backups = Arc::clone(&backups);
+            Box::pin(async move { backups.access(voter).await })
+        });
         let stop = Arc::new(move || -> BoxFuture<'static, ()> {
             let runtime = Arc::clone(&runtime);
             Box::pin(async move { runtime.stop_all().await })
         });
-        Opened { task: Box::pin(task), handle, members, stop }
+        Opened { task: Box::pin(task), handle, members, access, stop }
     }
 }

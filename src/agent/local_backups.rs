@@ -3,7 +3,7 @@
 //! It has a subfolder for each uid that the name has had, and works on the one that is assigned. Each site has its own
 //! manifest, in the order in which files arrived.
 
-mod child;
+pub(crate) mod child;
 pub(crate) mod leftovers;
 pub(crate) mod listing;
 pub(crate) mod maintain;
@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::{Stream, StreamExt as _, pin_mut};
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
+use quorate_backup::encryption::Identities;
 use quorate_backup::incoming::{Incoming, key};
 use quorate_backup::store::Store;
 use quorate_core::backup::{BackupJob, BackupState, Copies, Depth, Sets, Wanted};
@@ -63,6 +64,8 @@ pub(crate) struct Inner {
     pub(crate) read_for: AtomicU64,
     /// The messages of events that the task of the federation has not taken yet.
     evictions: Mutex<Vec<String>>,
+    /// The private keys, as they were read last.
+    pub(crate) identities: Mutex<Identities>,
 }
 
 /// `<state>/backups`. Not in the folder of the members, which is on etcd's disk.
@@ -107,12 +110,17 @@ impl LocalBackups {
             list_now: Notify::new(),
             read_for: AtomicU64::new(0),
             evictions: Mutex::default(),
+            identities: Mutex::default(),
         }))
     }
 
     /// The path for the supervisors of this host.
     pub fn path(&self) -> String {
         self.0.folder.display().to_string()
+    }
+
+    pub(crate) fn identities(&self) -> Identities {
+        self.0.identities.lock().clone()
     }
 
     /// What the site publishes.
@@ -288,8 +296,8 @@ impl LocalBackups {
         if sha256 != segment.sha256 {
             return Err(other());
         }
-        let (found, _) = incoming.finish().await.map_err(|error| fault(&error))?;
-        if found.header.federation != uid.0.to_be_bytes() {
+        let header = incoming.finish_copy(segment).await.map_err(|error| fault(&error))?;
+        if header.is_some_and(|header| header.federation != uid.0.to_be_bytes()) {
             return Err(other());
         }
         repository.commit(entry, file).await?;

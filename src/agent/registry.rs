@@ -18,13 +18,15 @@ use quorate_link::shutdown::Shutdown;
 use quorate_link::telemetry::Recent;
 use quorate_link::tls::store::Expiry;
 
+use crate::backup::reader::Access;
 use crate::handle::Handle;
-use crate::host::{Host, Opened, Site};
+use crate::host::{Accessor, Host, Opened, Site};
 use crate::metrics::Metrics;
 use crate::peers::Mesh;
 
 struct Running {
     handle: Handle,
+    access: Accessor,
     stop: Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     /// Ends all that works for the federation.
     shutdown: Shutdown,
@@ -102,6 +104,18 @@ impl Registry {
         self.handle(key)?.save(Work::Changes).await
     }
 
+    /// What a command on this host needs to read the backups of a federation.
+    pub async fn access(&self, key: &FederationKey) -> Option<Access> {
+        let access = Arc::clone(&self.running.lock().get(key)?.access);
+        let voter = self.published(key)?.view.as_ref().and_then(|view| {
+            view.voters()
+                .find(|m| m.liveness.alive() && m.site() == Some(&view.me) && !m.external())?
+                .slot
+                .clone()
+        });
+        Some(access(voter).await)
+    }
+
     /// Has all sites of a federation check a version of etcd.
     pub async fn check(&self, key: &FederationKey, version: &str) {
         self.send(key, Input::Check(version.into())).await;
@@ -128,7 +142,7 @@ impl Registry {
             return handle;
         }
         let shutdown = self.site.shutdown.child();
-        let Opened { task, handle, members, stop } = self.host.open(key, shutdown.clone()).await;
+        let Opened { task, handle, members, access, stop } = self.host.open(key, shutdown.clone()).await;
         {
             let mut running = self.running.lock();
             // One task per federation: a concurrent call may have been faster.
@@ -136,7 +150,7 @@ impl Registry {
                 shutdown.start();
                 return other.handle.clone();
             }
-            running.insert(key.clone(), Running { handle: handle.clone(), stop, shutdown });
+            running.insert(key.clone(), Running { access, handle: handle.clone(), stop, shutdown });
         }
         self.site.rotator.enter(key, members);
         let (this, name) = (self.this.clone(), key.clone());

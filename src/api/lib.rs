@@ -8,6 +8,7 @@ pub mod config;
 pub mod crd;
 pub mod document;
 pub mod manifest;
+pub mod moment;
 pub mod native;
 mod problem;
 mod schema;

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
+use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::etcd::database::{Moment, Pages};
 use quorate_link::etcd::history::{Event, WatchMessage};
@@ -12,6 +13,7 @@ use quorate_snapshot::bolt::{Db, Source as _};
 use quorate_snapshot::inspect::Member;
 use quorate_snapshot::mvcc::{self, Change, Revision};
 use quorate_snapshot::segment::{DeltaWriter, Header, Kind as Content, Lease, Sidecar, Written};
+use quorate_snapshot::timeline::Timeline;
 
 use crate::full::{Identity, asked};
 use crate::{Error, work};
@@ -97,18 +99,21 @@ impl Leases {
     }
 
     /// Collects the metadata beside the data: leases, auth revision and members.
-    pub(crate) async fn sidecar(&mut self, client: &EtcdClient) -> Result<Sidecar, Error> {
+    pub(crate) async fn sidecar(&mut self, client: &EtcdClient, times: Timeline) -> Result<Sidecar, Error> {
         let ids: BTreeSet<_> = asked(client, client.leases().await)?.into_iter().collect();
         // An expiring lease may leave the list before its keys are deleted. The later barrier covers that.
         let rev = asked(client, client.barrier().await)?.cast_unsigned();
         let new: Vec<_> = ids.iter().copied().filter(|id| !self.0.contains_key(id)).collect();
         self.0.extend(granted(client, &new).await?);
         self.0.retain(|id, _| ids.contains(id));
-        self.at(client, rev).await
+        self.at(client, rev, times).await
     }
 
     /// The sidecar for a revision whose leases are known.
-    async fn at(&self, client: &EtcdClient, rev: u64) -> Result<Sidecar, Error> {
+    async fn at(&self, client: &EtcdClient, rev: u64, mut times: Timeline) -> Result<Sidecar, Error> {
+        if !times.is_empty() {
+            times.record(Clock::unix_millis(), rev);
+        }
         let list = asked(client, client.member_list(false).await)?;
         let members = list.members.into_iter().map(|member| Member {
             id: member.id,
@@ -124,6 +129,7 @@ impl Leases {
             auth_revision,
             members: members.collect(),
             cluster_version: String::new(),
+            times,
         })
     }
 }
@@ -165,8 +171,9 @@ pub async fn since<W: Write + Send + 'static>(
     after: u64,
     out: W,
     known: &mut Leases,
+    times: Timeline,
 ) -> Result<Option<(Written, W)>, Error> {
-    since_of(client, identity, after, (out, known), FEW as u64).await
+    since_of(client, identity, after, (out, known), times, FEW as u64).await
 }
 
 /// Like [`since`], but reads more revisions than `few` from the database itself.
@@ -175,6 +182,7 @@ pub async fn since_of<W: Write + Send + 'static>(
     identity: &Identity,
     after: u64,
     (out, known): (W, &mut Leases),
+    times: Timeline,
     few: u64,
 ) -> Result<Option<(Written, W)>, Error> {
     let gap = |why: String| Error::Gap { after, why };
@@ -209,17 +217,17 @@ pub async fn since_of<W: Write + Send + 'static>(
         }
     }
     let Some(moment) = moment else {
-        let sidecar = known.sidecar(client).await?;
+        let sidecar = known.sidecar(client, times).await?;
         return rows.finish(&sidecar, -1).map(Some).map_err(failed);
     };
     let read = with_database(client, moment, |pages| rows.read(pages)).await?;
     let (rows, leases) = read.map_err(|at| gap(format!("etcd was compacted at revision {at}")))?;
     *known = leases;
-    let sidecar = known.at(client, rows.revision).await?;
+    let sidecar = known.at(client, rows.revision, times).await?;
     rows.finish(&sidecar, -1).map(Some).map_err(failed)
 }
 
-fn change(event: &Event) -> Change<'_> {
+pub(crate) fn change(event: &Event) -> Change<'_> {
     Change {
         key: &event.key,
         create_revision: event.create_revision.cast_unsigned(),

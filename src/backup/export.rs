@@ -8,12 +8,17 @@ use std::path::Path;
 use quorate_snapshot::bolt::Meta;
 use quorate_snapshot::chain::{Built, Chain};
 use quorate_snapshot::compact::Compacted;
-use quorate_snapshot::restore::Refused;
+use quorate_snapshot::restore::{Refused, advance};
 use quorate_snapshot::segment::{FullWriter, Header, Kind};
 use quorate_snapshot::{Error, seal};
 
 /// Writes the data up to the revision `until`, or all, for etcd's own tools.
 pub fn export(chain: &Chain, path: &Path, until: Option<u64>) -> Result<Built, Refused> {
+    advanced(chain, path, until, 0)
+}
+
+/// The same for a `.qseg` that counts as being at least at the revision `floor`.
+pub fn advanced(chain: &Chain, path: &Path, until: Option<u64>, floor: u64) -> Result<Built, Refused> {
     write_atomically(path, |file| {
         if !is_compressed(path) {
             // Appends the checksum that etcd's tools verify.
@@ -24,9 +29,12 @@ pub fn export(chain: &Chain, path: &Path, until: Option<u64>) -> Result<Built, R
         let folder = std::env::temp_dir();
         let bare = tempfile::tempfile().map_err(Refused::folder(&folder))?;
         let built = chain.whole(&bare, until).map_err(Refused::into(&folder))?.built;
+        if floor > built.revision {
+            advance(&bare, floor).map_err(Refused::into(&folder))?;
+        }
         let mut head = [0; 4_096];
         bare.read_exact_at(&mut head, 0).map_err(Error::from)?;
-        compressed(file, Meta::page_size_of(&head))?.database(&bare)?;
+        compressed(file, Meta::page_size_of(&head))?.database(&bare).map_err(Refused::into(path))?;
         Ok(built)
     })
 }

@@ -6,16 +6,19 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use quorate_link::clock::Clock;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::etcd::client::Status;
 use quorate_link::etcd::history::{Changes, WatchMessage};
 use quorate_link::etcd::remembered::Compactions;
 use quorate_snapshot::manifest::{Break, Entry, Hash, Kind};
 use quorate_snapshot::segment::Kind as Content;
+use quorate_snapshot::timeline::Timeline;
 
 use crate::Error;
 use crate::changes::{Leases, Rows};
-use crate::full::{Identity, asked, found, hash, to_store};
+use crate::full::{Identity, asked, hash, to_store};
+use crate::incoming::Incoming;
 use crate::journal::Journal;
 use crate::store::Store;
 
@@ -119,6 +122,8 @@ impl<'a> Follow<'a> {
         tokio::pin!(end, stop);
         // `owed` is the revision at the time of the stop.
         let (mut over, mut owed) = (false, None);
+        let (mut times, mut latest) = (Timeline::default(), (Clock::unix_millis(), last));
+        times.record(latest.0, latest.1);
         // The changes of one revision may arrive in several parts, and stay together.
         while !rows.whole
             || !over && owed.map_or_else(|| rows.length() < pace.size, |owed| rows.revision < owed)
@@ -135,7 +140,14 @@ impl<'a> Follow<'a> {
                 }
             };
             match message {
-                WatchMessage::Events { events, last } => rows.add(&events, last).map_err(failed)?,
+                WatchMessage::Events { events, last } => {
+                    rows.add(&events, last).map_err(failed)?;
+                    // The last revision of each second.
+                    let before = std::mem::replace(&mut latest, (Clock::unix_millis(), rows.revision));
+                    if before.0 / 1_000 != latest.0 / 1_000 {
+                        times.record(before.0, before.1);
+                    }
+                }
                 WatchMessage::Compacted(at) => {
                     return self.broken("Compacted", &format!("compacted at {at}"), &status).await;
                 }
@@ -149,7 +161,8 @@ impl<'a> Follow<'a> {
         if revision == self.last {
             return Ok(WriteOutcome::Written(None));
         }
-        let sidecar = self.leases.sidecar(self.client).await?;
+        times.record(latest.0, latest.1);
+        let sidecar = self.leases.sidecar(self.client, times).await?;
         if sidecar.auth_revision != self.auth {
             return self
                 .broken(
@@ -164,13 +177,13 @@ impl<'a> Follow<'a> {
         let now = if asked { hash(self.client, revision, &status).await } else { None };
         let compacted = now.map_or(-1, |hash| hash.compact_rev);
         let hashkv = if asked && now.is_none() { self.remembered(revision).await } else { now };
-        let (written, bytes) = rows.finish(&sidecar, compacted).map_err(failed)?;
+        let (_, bytes) = rows.finish(&sidecar, compacted).map_err(failed)?;
         let (id, key, target) = self.identity.segment();
-        let mut upload = self.store.upload(&target).await?;
-        upload.write(&bytes).await?;
-        upload.finish().await?;
-        let found = found(self.store, target, written.size).await?;
-        let segment = found.describe(id, key, self.chain.clone(), &written.sha256, hashkv);
+        let mut out = Incoming::new(self.store, self.store.upload(&target).await?, target)
+            .encrypted(&self.identity.recipients)?;
+        out.write(&bytes).await?;
+        let (found, sha256) = out.finish().await?;
+        let segment = found.describe(id, key, self.chain.clone(), &sha256, hashkv);
         let entry = Entry { segment: Some(segment), ..self.identity.entry(Kind::Delta, Some(&status)) };
         let entry = self.journal.append(entry).await?;
         self.last = revision;

@@ -16,11 +16,14 @@ use quorate_snapshot::inspect::skim;
 use quorate_snapshot::manifest::{self, Entry, FORMAT, Hash, Kind, Writer};
 use quorate_snapshot::seal::{self, Seal};
 use quorate_snapshot::segment::{Footer, FullWriter, Header, Kind as Content, Segment, Written};
+use quorate_snapshot::timeline::Timeline;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use crate::changes::Leases;
-use crate::incoming::key;
+use crate::encryption::Identities;
+use crate::incoming::{Blocking, Incoming, key};
 use crate::journal::{Journal, folder};
 use crate::store::Store;
 use crate::{Error, remote, work};
@@ -41,13 +44,15 @@ pub struct Identity {
     pub site: String,
     /// Identifies one run of the program.
     pub boot: Uuid,
+    /// The public keys for which it encrypts files in a store.
+    pub recipients: Vec<String>,
 }
 
 impl Identity {
     /// For an etcd that belongs to no federation.
     pub fn of(cluster_id: u64, site: String) -> Self {
         let federation = Uuid::from_u128(cluster_id.into());
-        Self { federation, epoch: 1, site, boot: random() }
+        Self { federation, epoch: 1, site, boot: random(), recipients: Vec::new() }
     }
 
     /// The id of a new backup file, its key in the folder of the federation, and its key in the store.
@@ -229,12 +234,13 @@ pub async fn segment<W: Write + Send + 'static>(
     client: &EtcdClient,
     identity: &Identity,
     (name, out): (String, W),
+    times: Timeline,
     on_progress: &(dyn Fn(u64, u64) + Send + Sync),
 ) -> Result<(Written, W), Error> {
     let status = asked(client, client.status().await)?;
     // Without a leader etcd does not list its leases; the database contains them too.
     let sidecar =
-        if client.takes_it_as_it_is() { None } else { Some(Leases::default().sidecar(client).await?) };
+        if client.takes_it_as_it_is() { None } else { Some(Leases::default().sidecar(client, times).await?) };
     let (who, cluster_id) = (identity.clone(), status.header.cluster_id);
     let written = receive(client, on_progress, move |Download { mut parts, sealed }| {
         let failed = |source: quorate_snapshot::Error| Error::File { name: name.clone(), source };
@@ -262,17 +268,30 @@ pub async fn to_store(
 ) -> Result<Entry, Error> {
     let status = asked(client, client.status().await)?;
     let (id, key, place) = identity.segment();
-    let out = remote::Writer::new(store.upload(&place).await?);
-    let (written, out) = segment(client, identity, (place.clone(), out), on_progress).await?;
-    out.into_inner().finish().await?;
-    let found = found(store, place, written.size).await?;
+    let (upload, times) = (store.upload(&place).await?, Timeline::default());
+    let (found, sha256) = if identity.recipients.is_empty() {
+        // The writer has the checksum of the file already.
+        let (written, out) =
+            segment(client, identity, (place.clone(), remote::Writer::new(upload)), times, on_progress)
+                .await?;
+        out.into_inner().finish().await?;
+        (found(store, place, written.size, Identities::default()).await?, written.sha256)
+    } else {
+        let out = Blocking(
+            Incoming::new(store, upload, place.clone()).encrypted(&identity.recipients)?,
+            Handle::current(),
+        );
+        let (_, Blocking(out, _)) =
+            Box::pin(segment(client, identity, (place, out), times, on_progress)).await?;
+        out.finish().await?
+    };
     let hashkv = hash(client, found.revision, &status).await;
-    let segment = found.describe(id.clone(), key, id, &written.sha256, hashkv);
+    let segment = found.describe(id.clone(), key, id, &sha256, hashkv);
     journal.append(Entry { segment: Some(segment), ..identity.entry(Kind::Full, Some(&status)) }).await
 }
 
 /// The metadata of a backup file in a store.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct FileInfo {
     /// Its first bytes.
     pub header: Header,
@@ -290,13 +309,15 @@ pub struct FileInfo {
     pub auth_enabled: bool,
     /// Whether etcd was asked for its leases, users and members.
     pub sidecar: bool,
+    /// The public keys for which it is encrypted.
+    pub recipients: Vec<String>,
 }
 
 /// Reads the metadata of a backup file in a store; only a few parts of the file are read.
-pub async fn found(store: &Store, key: String, size: u64) -> Result<FileInfo, Error> {
+pub async fn found(store: &Store, key: String, size: u64, identities: Identities) -> Result<FileInfo, Error> {
     let bytes = remote::open(store, &key, size).await?;
     let found = work(move || {
-        let segment = Segment::<Bytes>::open(bytes)?;
+        let segment = Segment::<Bytes>::open(identities.open(bytes)?)?;
         let (header, footer) = (*segment.header(), *segment.footer());
         let (revision, compacted) = if header.kind == Content::Full {
             let (revision, compaction) = segment.revision()?;
@@ -316,6 +337,7 @@ pub async fn found(store: &Store, key: String, size: u64) -> Result<FileInfo, Er
             auth,
             auth_enabled,
             sidecar: asked.is_some(),
+            recipients: Vec::new(),
         })
     });
     found.await.map_err(|source| Error::File { name: key, source })
@@ -334,7 +356,8 @@ impl FileInfo {
         sha256: &[u8; 32],
         hash: Option<Hash>,
     ) -> manifest::Segment {
-        let Self { header, footer, size, revision, compacted, auth, auth_enabled, sidecar: _ } = self;
+        let Self { header, footer, size, revision, compacted, auth, auth_enabled, sidecar: _, recipients } =
+            self;
         manifest::Segment {
             id,
             key,
@@ -353,6 +376,7 @@ impl FileInfo {
             hashkv: hash.filter(|hash| hash.compact_rev >= *compacted),
             auth_enabled: *auth_enabled,
             served: None,
+            recipients: recipients.clone(),
         }
     }
 }

@@ -9,6 +9,7 @@ use quorate_snapshot::inspect::skim;
 use quorate_snapshot::manifest::{self, Entry, Kind};
 use quorate_snapshot::segment::{DeltaWriter, FullWriter, Header, Kind as Content, Written};
 
+use crate::encryption::Identities;
 use crate::full::{Identity, found};
 use crate::journal::Journal;
 use crate::location::Location;
@@ -45,7 +46,7 @@ pub async fn import(
         if file.full {
             chain.clone_from(&id);
         }
-        let found = found(store, target, written.size).await?;
+        let found = found(store, target, written.size, Identities::default()).await?;
         let segment = found.describe(id, key, chain.clone(), &written.sha256, None);
         entries.push(journal.append(entry(identity, &file, segment)).await?);
     }

@@ -238,6 +238,7 @@ mod tests {
             auth_rev: 0,
             auth_enabled: false,
             served: None,
+            recipients: Vec::new(),
             hashkv: None,
         };
         Entry { segment: Some(segment), ..identity.entry(Kind::Full, None) }

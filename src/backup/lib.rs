@@ -4,6 +4,7 @@
 //! in the code, and a full snapshot with its incremental backups a `Chain`.
 
 pub mod changes;
+pub mod encryption;
 pub mod export;
 pub mod follow;
 pub mod full;
@@ -11,10 +12,12 @@ pub mod hand_over;
 pub mod import;
 pub mod incoming;
 pub mod journal;
+pub mod keyspace;
 pub mod location;
 mod plain;
 pub mod prune;
 pub mod remote;
+pub mod room;
 mod scratch;
 pub mod store;
 
@@ -68,6 +71,22 @@ pub enum Error {
         place: String,
         /// Which backup was requested, or what was found instead.
         requested: String,
+    },
+    /// The backups lack the requested state.
+    #[error("{place} does not have that state")]
+    NoMoment {
+        /// The location.
+        place: String,
+        /// What it has instead.
+        nearest: quorate_snapshot::moment::Nearest,
+    },
+    /// There is no key for a file.
+    #[error("{name} is encrypted, and the private key of {} is missing", recipients.join(" or "))]
+    KeyMissing {
+        /// The file.
+        name: String,
+        /// Its public keys.
+        recipients: Vec<String>,
     },
     /// etcd no longer has the changes after a revision.
     #[error("the changes after revision {after} are not available: {why}")]

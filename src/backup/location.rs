@@ -1,5 +1,7 @@
 //! Finds the backups at a location: those of quorate, buckets of etcd-backup-restore, or single files.
 
+mod moment;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
@@ -12,11 +14,15 @@ use quorate_snapshot::chain::Chain;
 use quorate_snapshot::manifest::{Entry, Segment, live};
 use quorate_snapshot::restore::Refused;
 
+use crate::encryption::Identities;
 use crate::journal::Journal;
 pub use crate::plain::Other;
 use crate::remote::{self, Meter, Metered};
 use crate::store::{self, Object, Store, Survey};
 use crate::{Error, plain, work};
+
+/// The incremental backups of a set keep so many bytes of buffers between their opening and their turn.
+const BUFFERED: u64 = 8 << 20;
 
 /// The backups at one location.
 pub struct Location {
@@ -25,6 +31,8 @@ pub struct Location {
     pub backups: BTreeMap<String, Vec<Listed>>,
     /// What cannot be read; without a backup in a known layout also the files that are not snapshots.
     pub others: Vec<Other>,
+    /// The keys for encrypted files.
+    pub identities: Identities,
 }
 
 impl Location {
@@ -52,14 +60,14 @@ impl Location {
             let found = plain::examine(&store, &objects).await;
             others.extend(found.others);
             others.sort_by_key(|other| other.created.is_some());
-            return Ok(Self { store, backups: found.backups, others });
+            return Ok(Self { store, backups: found.backups, others, identities: Identities::default() });
         }
         ours.dedup();
         for federation in ours {
             let journal = Journal::read(&store, &federation).await?;
             backups.insert(federation, live(&journal.entries).into_iter().map(own).collect());
         }
-        Ok(Self { store, backups, others })
+        Ok(Self { store, backups, others, identities: Identities::default() })
     }
 
     /// The backup with this name; without a name, the only one. Returns its name as well.
@@ -91,15 +99,19 @@ impl Location {
     }
 
     /// Opens one file.
-    pub(crate) async fn artefact(&self, file: &Listed, meter: &Arc<dyn Meter>) -> Result<Artefact, Error> {
+    pub async fn artefact(&self, file: &Listed, meter: &Arc<dyn Meter>) -> Result<Artefact, Error> {
+        if !self.identities.fit(&file.recipients) {
+            return Err(Error::KeyMissing { name: file.key.clone(), recipients: file.recipients.clone() });
+        }
         let inner = remote::open(&self.store, &file.key, file.size).await?;
         let bytes = Arc::new(Metered { inner, meter: Arc::clone(meter) });
         let key = file.key.clone();
         if let Some(name) = key.rsplit('/').next().and_then(Name::parse) {
             return Ok(Artefact::external(&name, bytes));
         }
-        work(move || Artefact::open(key.clone(), bytes).map_err(|source| Error::File { name: key, source }))
-            .await
+        let identities = self.identities.clone();
+        let opened = work(move || Artefact::open(key, identities.open(bytes)?)).await;
+        opened.map_err(|source| Error::File { name: file.key.clone(), source })
     }
 
     async fn chain(
@@ -109,9 +121,14 @@ impl Location {
         meter: &Arc<dyn Meter>,
     ) -> Result<Chain, Error> {
         meter.total(plan.full.size + plan.deltas.iter().map(|file| file.size).sum::<u64>());
-        let mut deltas = Vec::new();
+        let (mut deltas, mut buffered) = (Vec::new(), 0);
         for file in &plan.deltas {
-            deltas.push(self.artefact(file, meter).await?);
+            let delta = self.artefact(file, meter).await?;
+            buffered += file.size + if file.recipients.is_empty() { 0 } else { 128 << 10 };
+            if buffered > BUFFERED {
+                delta.release();
+            }
+            deltas.push(delta);
         }
         let full = self.artefact(plan.full, meter).await?;
         let mut hashes =
@@ -167,7 +184,7 @@ impl Location {
 }
 
 /// A single file as a backup.
-pub fn file(path: &Path, meter: &Arc<dyn Meter>) -> Result<Chain, Error> {
+pub fn file(path: &Path, identities: &Identities, meter: &Arc<dyn Meter>) -> Result<Chain, Error> {
     let name = path.display().to_string();
     let file = File::open(path).map_err(|source| Error::Io { name: name.clone(), source })?;
     if remote::in_use(&file) {
@@ -178,7 +195,7 @@ pub fn file(path: &Path, meter: &Arc<dyn Meter>) -> Result<Chain, Error> {
     let known = path.file_name().and_then(|name| Name::parse(name.to_str()?));
     let full = match known {
         Some(known) => Ok(Artefact::external(&known, bytes)),
-        None => Artefact::open(name.clone(), bytes),
+        None => identities.open(bytes).and_then(|bytes| Artefact::open(name.clone(), bytes)),
     };
     let full = full.map_err(|source| Error::File { name, source })?;
     Ok(Chain { full, deltas: Vec::new(), hash: None })
@@ -195,6 +212,8 @@ fn own((entry, segment): (&Entry, &Segment)) -> Listed {
         created: created(entry),
         size: *size,
         hash: hashkv.map(Into::into),
+        oldest: (*first_rev == 0).then(|| segment.compact_rev.max(1).cast_unsigned()),
+        recipients: segment.recipients.clone(),
     }
 }
 
@@ -220,7 +239,7 @@ fn external(object: &Object) -> Option<(String, Listed)> {
         last: name.last,
         created: name.created.try_into().unwrap_or(i64::MAX),
         size: object.size,
-        hash: None,
+        ..Listed::default()
     };
     Some((root.trim_end_matches('/').to_owned(), listed))
 }

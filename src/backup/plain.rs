@@ -56,7 +56,7 @@ pub(crate) async fn examine(store: &Store, objects: &[Object]) -> PlainFiles {
                     last: seen.revision,
                     created,
                     size: object.size,
-                    hash: None,
+                    ..Listed::default()
                 };
                 let folder = object.key.rsplit_once('/').map_or("", |(folder, _)| folder);
                 folders.entry(folder.to_owned()).or_default().push((listed, seen));

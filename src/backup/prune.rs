@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_link::clock::Clock;
-use quorate_snapshot::catalogue::{RestorePoint, plans};
+use quorate_snapshot::catalogue::{Plan, RestorePoint, plans};
 use quorate_snapshot::manifest::{Entry, Kind, Retire, Verify, live, retired};
 use quorate_snapshot::restore::Refused;
 use quorate_snapshot::retention::{Keep, retire};
 
 use crate::Error;
+use crate::encryption::Identities;
 use crate::full::Identity;
 use crate::journal::{Journal, folder};
 use crate::location::{Location, created};
-use crate::remote::Meter;
+use crate::remote::{self, Meter};
 use crate::scratch::Scratch;
 use crate::store::Store;
 
@@ -45,6 +46,10 @@ pub struct Request<'a> {
     pub newest: Option<usize>,
     /// Keeps only as many of the hourly, daily and weekly ones as fit into this size.
     pub max_bytes: Option<u64>,
+    /// Keeps every change of so many hours.
+    pub changes_hours: Option<u32>,
+    /// Without its key an encrypted backup is verified by its checksums.
+    pub identities: &'a Identities,
     /// Verifies and selects, but changes nothing.
     pub dry_run: bool,
 }
@@ -54,6 +59,8 @@ pub struct Request<'a> {
 pub struct Pruned {
     /// The revision up to which the backup was verified.
     pub verified: u64,
+    /// How, see [`Verify::method`].
+    pub method: &'static str,
     /// The files that were deleted, or would be.
     pub expired: Vec<Expired>,
 }
@@ -77,20 +84,27 @@ pub enum NotPruned {
 
 /// Verifies the newest backup set, which `progress` shows, and then deletes the expired files.
 pub async fn verify_and_prune(request: Request<'_>, progress: Box<dyn Meter>) -> Result<Pruned, NotPruned> {
-    let location = Location::open(request.url).await?;
+    let mut location = Location::open(request.url).await?;
+    location.identities = request.identities.clone();
     let (name, files) = location.backup(request.of)?;
     let federation = name.parse().map_err(|_| NotPruned::OtherTool(name.to_owned()))?;
     // Taken from the list above: a snapshot that is added in the meantime is not the one that gets verified.
-    let newest =
-        plans(files, RestorePoint::Latest).first().map(|plan| plan.full.key.clone()).unwrap_or_default();
-    let scratch = Arc::new(Scratch::new(progress));
-    let meter: Arc<dyn Meter> = scratch.clone();
-    let built = location
-        .with(Some(name), RestorePoint::Latest, &meter, move |chain| Ok(scratch.verify(chain)?))
-        .await??;
-    drop(meter);
-
+    let plan = plans(files, RestorePoint::Latest).into_iter().next();
+    let newest = plan.as_ref().map(|plan| plan.full.key.clone()).unwrap_or_default();
     let store = Store::open(request.url).map_err(Error::from)?;
+    let (revision, method) = if let Some(plan) =
+        plan.filter(|plan| !plan.files().all(|file| request.identities.fit(&file.recipients)))
+    {
+        (checksums(&store, name, &plan).await?, "checksum")
+    } else {
+        let scratch = Arc::new(Scratch::new(progress));
+        let meter: Arc<dyn Meter> = scratch.clone();
+        let built = location
+            .with(Some(name), RestorePoint::Latest, &meter, move |chain| Ok(scratch.verify(chain)?))
+            .await??;
+        (built.revision, if built.proven.is_some() { "hashkv" } else { "pages" })
+    };
+
     let journal = Journal::read(&store, name).await?;
     let epoch = journal.entries.last().and_then(|entry| entry.epoch.try_into().ok()).unwrap_or(1);
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -101,13 +115,29 @@ pub async fn verify_and_prune(request: Request<'_>, progress: Box<dyn Meter>) ->
         (None, Some(bytes)) => Keep::Within(now, bytes),
         (None, None) => Keep::Tiered(now),
     };
-    let mut prune = Prune { store: &store, identity: &identity, journal };
-    let expired = match prune.verified(&newest, built.proven.is_some(), keep) {
+    let changes_since = request.changes_hours.map(|hours| now - i64::from(hours) * 3_600);
+    let mut prune = Prune { store: &store, identity: &identity, journal, changes_since };
+    let expired = match prune.verified(&newest, method, keep) {
         Some((_, expired)) if request.dry_run => expired,
         Some((entry, _)) => prune.run(entry, keep).await?,
         None => return Err(NotPruned::Deleted(newest)),
     };
-    Ok(Pruned { verified: built.revision, expired })
+    Ok(Pruned { verified: revision, method, expired })
+}
+
+/// Compares the files of a set with their checksums, and returns its last revision.
+async fn checksums(store: &Store, name: &str, plan: &Plan<'_>) -> Result<u64, Error> {
+    for (_, segment) in live(&Journal::read(store, name).await?.entries) {
+        let name = format!("{}/{}", folder(name), segment.key);
+        if plan.files().any(|file| file.key == name) {
+            remote::check(store, &name, segment).await?.map_err(|source| Error::File { name, source })?;
+        }
+    }
+    let after = plan.end();
+    if plan.files().any(|file| file.last > after) {
+        return Err(Error::Gap { after, why: "an incremental backup is missing".to_owned() });
+    }
+    Ok(after)
 }
 
 /// A backup whose expired files can be deleted.
@@ -118,23 +148,25 @@ pub struct Prune<'a> {
     pub identity: &'a Identity,
     /// Its manifest.
     pub journal: Journal,
+    /// See [`retire`].
+    pub changes_since: Option<i64>,
 }
 
 impl Prune<'_> {
     /// The files that can be deleted after the newest snapshot, with the given key, is verified, and the manifest entry
-    /// about that. `proven`: it has the hash of the live etcd. Changes nothing yet.
-    pub fn verified(&self, key: &str, proven: bool, keep: Keep) -> Option<(Entry, Vec<Expired>)> {
+    /// about that. Changes nothing yet.
+    pub fn verified(&self, key: &str, method: &str, keep: Keep) -> Option<(Entry, Vec<Expired>)> {
         let folder = folder(&self.identity.federation.to_string());
         let place = |key: &str| format!("{folder}/{key}");
         let (_, full) =
             live(&self.journal.entries).into_iter().find(|(_, segment)| place(&segment.key) == key)?;
-        let method = if proven { "hashkv" } else { "pages" }.to_owned();
+        let method = method.to_owned();
         let verify = Verify { segment: full.id.clone(), method, ok: true, detail: String::new() };
         // A reader that does not know this kind of entry can ignore it.
         let entry =
             Entry { verify: Some(verify), critical: false, ..self.identity.entry(Kind::Verify, None) };
         let entries = [self.journal.entries.as_slice(), std::slice::from_ref(&entry)].concat();
-        let old = retire(&entries, keep, created);
+        let old = retire(&entries, keep, self.changes_since, created);
         let old = old.iter().map(|old| Expired { key: place(&old.key), size: old.size, locked: None });
         Some((entry, old.collect::<BTreeSet<_>>().into_iter().collect()))
     }
@@ -158,7 +190,8 @@ impl Prune<'_> {
         self.journal.append(verified).await?;
         let folder = folder(&self.identity.federation.to_string());
         let entries = &self.journal.entries;
-        let mut ids: BTreeSet<_> = retire(entries, keep, created).iter().map(|old| old.id.clone()).collect();
+        let mut ids: BTreeSet<_> =
+            retire(entries, keep, self.changes_since, created).iter().map(|old| old.id.clone()).collect();
         let before = retired(entries);
         let mut old = Vec::new();
         for object in self.store.list(&format!("{folder}/data")).await? {

@@ -8,6 +8,8 @@ use crate::store::{Error, Store, Upload};
 use parking_lot::Mutex;
 use quorate_snapshot::artefact::Bytes;
 use quorate_snapshot::bolt::Source;
+use quorate_snapshot::manifest::Segment;
+use quorate_snapshot::seal;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use tokio::runtime::Handle;
@@ -62,6 +64,10 @@ impl Remote {
 }
 
 impl Source for Remote {
+    fn release(&self) {
+        *self.read.lock() = Read::default();
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         if offset.checked_add(buffer.len() as u64).is_none_or(|end| end > self.size) {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -109,6 +115,33 @@ pub trait Meter: Send + Sync {
     fn without(&self, text: &str) -> bool;
 }
 
+/// A meter that shows nothing, and accepts no damage.
+pub struct Silent;
+
+impl Meter for Silent {
+    fn total(&self, _: u64) {}
+
+    fn read(&self, _: u64) {}
+
+    fn without(&self, _: &str) -> bool {
+        false
+    }
+}
+
+/// Compares an object with the SHA-256 in its manifest entry. That needs no key.
+pub async fn check(
+    store: &Store,
+    key: &str,
+    entry: &Segment,
+) -> Result<Result<(), quorate_snapshot::Error>, Error> {
+    let (bytes, expected) = (open(store, key, entry.size).await?, entry.sha256.clone());
+    Ok(crate::work(move || {
+        let same = seal::text(&seal::sha256(&bytes, bytes.size()?)?) == expected;
+        same.then_some(()).ok_or(quorate_snapshot::Error::Checksum)
+    })
+    .await)
+}
+
 /// Reports everything that is read to a meter.
 pub(crate) struct Metered {
     pub(crate) inner: Bytes,
@@ -116,6 +149,10 @@ pub(crate) struct Metered {
 }
 
 impl Source for Metered {
+    fn release(&self) {
+        self.inner.release();
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.inner.read_at(buffer, offset)?;
         self.meter.read(buffer.len() as u64);

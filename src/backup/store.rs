@@ -250,7 +250,19 @@ impl Store {
     /// exist.
     pub async fn survey(&self) -> Result<Survey, Error> {
         let Some(root) = self.folder() else {
-            return Ok(Survey { objects: self.list("").await?, unreadable: Vec::new() });
+            let mut objects = self.list("").await?;
+            // The URL may name a single file.
+            if objects.is_empty()
+                && self.prefix.filename().is_some()
+                && let Ok(file) = self.inner.head(&self.prefix).await
+            {
+                objects.push(Object {
+                    key: String::new(),
+                    size: file.size,
+                    modified: file.last_modified.timestamp(),
+                });
+            }
+            return Ok(Survey { objects, unreadable: Vec::new() });
         };
         let survey = paced::blocking(move || survey::folder(&root)).await;
         survey.map_err(|source| Error::Unreadable { name: self.url.clone(), source })

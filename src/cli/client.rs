@@ -9,6 +9,7 @@ use std::time::Duration;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
+use quorate_agent::backup::reader::Access;
 use quorate_core::backup::earlier::Leftover;
 use quorate_core::condition::Status;
 use quorate_core::id::Uid;
@@ -94,6 +95,15 @@ impl Client {
     /// Everything behind the status of one federation; none if the agent does not know it.
     pub async fn view(&self, namespace: &str, name: &str) -> Result<Option<FederationReport>, Failure> {
         self.get(&format!("/v1/federations/{namespace}/{name}/view")).await
+    }
+
+    /// What is needed to read the backups of a federation, and to reach its etcd, from the agent's host.
+    pub async fn access(&self, namespace: &str, name: &str) -> Result<Access, Failure> {
+        let client = Self { deadline: self.deadline.max(REACH_TIMEOUT), ..self.clone() };
+        client
+            .get(&format!("/v1/federations/{namespace}/{name}/access"))
+            .await?
+            .ok_or_else(|| self.other_version())
     }
 
     /// Has a federation saved now; up to which revision, or none if the agent keeps no backups of it.

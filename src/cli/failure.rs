@@ -55,6 +55,17 @@ impl Failure {
         self
     }
 
+    /// What has happened, without the hint.
+    pub fn causes(&self) -> String {
+        format!("{:#}", self.error)
+    }
+
+    /// Adds why an alternative has failed too.
+    #[must_use]
+    pub fn also(self, other: &Self) -> Self {
+        Self { error: anyhow::anyhow!("{:#}\n  {:#}", self.error, other.error), ..self }
+    }
+
     /// Prints the chain of causes once, the hint, and gives the exit code.
     pub fn report(&self) -> ExitCode {
         eprintln!("{self}");

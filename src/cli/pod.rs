@@ -1,6 +1,7 @@
 //! Queries the agent of a Kubernetes cluster through `kubectl exec`, so every user who may exec into its pod has
 //! access. This opens no port and needs only kubectl and its kubeconfig.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::process::{ExitCode, Output, Stdio};
 
@@ -59,10 +60,26 @@ impl Pod {
 
     /// Runs this program in the pod of the active agent with its configuration; `output` receives its stdout.
     pub(crate) async fn run(&self, args: &[&str], output: Stdio) -> Result<ExitCode, Failure> {
+        self.run_with(args, false, output).await
+    }
+
+    /// The same; with the `terminal` it can ask questions and gets Ctrl-C.
+    pub(crate) async fn run_with(
+        &self,
+        args: &[impl AsRef<OsStr>],
+        terminal: bool,
+        output: Stdio,
+    ) -> Result<ExitCode, Failure> {
         let pod = self.active().await?;
-        let mut command = self.command(&self.beside("exec", &[&pod, "-c", "agent", "--", PROGRAM]));
+        let mut command = self.command(&self.beside("exec", &[&pod, "-c", "agent"]));
+        command.args(terminal.then_some("-it")).args(["--", PROGRAM]);
         command.args(args).args(["--config", CONFIG]);
-        let status = command.stdin(Stdio::null()).stdout(output).status().await.map_err(missing)?;
+        let status = command
+            .stdin(if terminal { Stdio::inherit() } else { Stdio::null() })
+            .stdout(output)
+            .status()
+            .await
+            .map_err(missing)?;
         Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::Bug as u8)))
     }
 

@@ -11,17 +11,18 @@ mod job;
 mod saver;
 mod schedule;
 mod sets;
+pub mod staging;
 mod state;
 pub mod status;
 #[cfg(test)]
 mod tests;
 
-pub use crate::federation::copies::{Copies, Earlier, Survey, Wanted, Work};
+pub use crate::federation::copies::{Copies, Earlier, MissingKey, Staged, StagedData, Survey, Wanted, Work};
 pub use crate::federation::status::Moving;
-pub use job::{Assignment, BackupJob, Leader, Role, Run, needs_standbys};
+pub use job::{Assignment, BackupJob, Leader, Role, Run, SITES, needs_standbys};
 pub use saver::{Now, Outcome, Plan, Reading, Round};
 pub use schedule::Schedule;
-pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets};
+pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets, fingerprint};
 pub use state::BackupState;
 pub use status::{
     age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports, restores, status,

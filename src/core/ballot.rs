@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::backup::earlier;
+use crate::backup::{earlier, staging};
 pub use crate::federation::ballot::{Ballot, Source};
 use crate::federation::distance;
 use crate::federation::layout::{Layout, default_zone};
@@ -34,6 +34,8 @@ pub enum BallotMove {
     Seed(Arc<Ballot>),
     /// The sites agree on a restore: stop the local members permanently and archive their directories.
     Fence,
+    /// The same for the rollback of an etcd that serves, once its present state is backed up.
+    SaveAndFence,
     /// The agent that declares an external etcd: all votes are there; persist the cluster once it was observed as
     /// declared. Nothing is started.
     Adopt(Arc<Ballot>),
@@ -313,7 +315,9 @@ pub fn mint(s: Situation<'_>, uid: Uid, epoch: Epoch) -> Ballot {
         seed: match (&restore, s.spec.adopts()) {
             (Some((slot, _)), _) => slot.clone(),
             (None, Some(site)) => Slot { site: site.clone(), ordinal: 0, zone: default_zone() },
-            (None, None) => s.layout.seed.clone(),
+            (None, None) => {
+                staging::initial(s).ok().flatten().map_or(&s.layout.seed, |(slot, _)| slot).clone()
+            }
         },
         timing: Some(Timing::from_rtt_us(distance(s).likely_us)),
         restore: restore.map(|(_, source)| source),

@@ -212,6 +212,7 @@ const fn is_fault(code: Code) -> bool {
             | Code::NoRecord
             | Code::NameTaken
             | Code::StoreUnreadable
+            | Code::SourceUnusable
             | Code::MembersSurvive
             | Code::BackupMissing
             | Code::NothingSurvives

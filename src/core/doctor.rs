@@ -359,7 +359,7 @@ fn conditions(status: &Status) -> Vec<Finding> {
             T::AllMembersReady | T::TrustReady => (ConditionStatus::False, Severity::Warning),
             // A new federation has no backup for a minute.
             T::BackupReady if reason == Code::BackupDiverged.name() => (ConditionStatus::False, Severity::Error),
-            T::BackupReady if matches!(reason.as_str(), "BackupFailed" | "BackupTooOld" | "BackupDamaged" | "BackupUnverified") => {
+            T::BackupReady if matches!(reason.as_str(), "BackupFailed" | "BackupTooOld" | "BackupDamaged" | "BackupUnverified" | "BackupKeyMissing") => {
                 (ConditionStatus::False, Severity::Warning)
             }
             T::BackupReady

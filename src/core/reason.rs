@@ -353,12 +353,18 @@ codes! {
     /// etcd lacks writes that its own backups contain, probably because it was started on old copies of its volumes.
     BackupDiverged, Some(Rule::I19), "etcd does not hold the state of its own backups, as site {site} has found: {place}",
         "decide which data to keep: quorate recover --from snapshot goes back to the backups, --from survivors keeps what etcd has now";
+    /// The backups are encrypted, and no reachable site has a private key for them.
+    BackupKeyMissing, Some(Rule::I19), "site {site} cannot read the newest backup without the private key of {place}",
+        "put that key into the Secret that spec.backup.encryption.identitySecret names, in at least one cluster";
+    /// No site can build the data that `spec.bootstrap.from` or `spec.restore` names.
+    SourceUnusable, Some(Rule::I20), "site {site} cannot prepare the data for the first member: {place}",
+        "repair what the message names, or correct spec.bootstrap.from or spec.restore in every cluster";
     /// A step waits until a site has looked at its backup files.
     BackupAuditing, Some(Rule::I19), "site {site} is checking backup files: {place}",
         "wait; large backups take some minutes";
     /// There are backups of an etcd of this name that was not deleted on purpose. Its disks may only be unmounted.
     BackupsExist, Some(Rule::I20), "no empty etcd is bootstrapped, because site {site} has found backups of an earlier etcd: {place}",
-        "to continue the earlier etcd, mount its disks or run quorate recover; to start empty, add its uid to spec.bootstrap.abandon in every cluster";
+        "to continue the earlier etcd, mount its disks, run quorate recover, or name its backups in spec.bootstrap.from; to start empty, add its uid to spec.bootstrap.abandon in every cluster";
     /// `spec.restore` confirms an epoch that has existed before. The lines are probably left from an earlier recovery.
     RestoreUsed, Some(Rule::I20), "not restored: spec.restore confirms epoch {need}, and site {site} has found backups of epoch {have} in {place}",
         "remove spec.restore from the file to start a new etcd, or run quorate recover to restore these backups";
@@ -367,7 +373,7 @@ codes! {
         "repair the store or its credentials; unless rule I22 forbids the store, the bootstrap goes on without it within a minute, so delete the FederatedEtcd now if that store has backups that you need";
     /// A restore is requested while etcd still has a leader.
     StillQuorate, Some(Rule::I11), "not restored: a member at site {site} is leader, and etcd accepts writes",
-        "remove spec.restore from the file; to go back to older data on purpose, first delete the federation everywhere";
+        "remove spec.restore from the file; to go back to older data on purpose, run quorate recover --at TIME";
     /// A restore is requested while a majority of the members still has its data.
     MembersSurvive, Some(Rule::I11), "not restored: {have} members have their data, and {need} are a majority",
         "start the members that are down, which loses no data; remove spec.restore from the file";

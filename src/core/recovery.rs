@@ -8,7 +8,7 @@ pub mod loss;
 
 use std::sync::Arc;
 
-use crate::backup::{Copies, earlier};
+use crate::backup::{Copies, earlier, staging};
 use crate::ballot::{Ballot, BallotMove, Joining, REACHABLE_MS, Situation, Source, agrees, joinable};
 use crate::federation::change::Change::Promote;
 use crate::federation::member::{Incarnation, IncarnationState, Left, MemberReport, Process};
@@ -64,7 +64,12 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     if let Some((site, _)) =
         reachable().find(|(_, received)| received.observation.leader.is_some() && !diverged)
     {
-        return Err(Reason::new(Code::StillQuorate).site(site));
+        return match restore.revision {
+            None => Err(Reason::new(Code::StillQuorate).site(site)),
+            // Sites that do not vote may have a majority of the members.
+            Some(_) if fenced(s.record) => Err(Reason::new(Code::WaitingForClusters).site(site)),
+            Some(_) => source(s, restore.mode).map(|_| BallotMove::SaveAndFence),
+        };
     }
     // Nothing is lost if a majority of the members can simply be started. A site without data cannot judge that, and
     // needs the votes of those that can.
@@ -75,7 +80,7 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
             return Err(Reason::new(Code::MembersSurvive).numbers(have as u64, need as u64));
         }
     }
-    if restore.mode == RestoreMode::Snapshot {
+    if restore.takes_newest() {
         gathered(s, &sites, epoch)?;
     }
     // What members have left is known once they are fenced. Fencing deletes nothing: their data are kept.
@@ -198,30 +203,44 @@ pub fn left(record: &Record, wanted: &[Slot], reports: &[MemberReport]) -> Optio
 /// The data that the restored cluster starts with, and the slot where it starts.
 pub(crate) fn source(s: Situation<'_>, mode: RestoreMode) -> Result<(Slot, Source), Reason> {
     match mode {
-        RestoreMode::Snapshot => snapshot(s).ok_or_else(|| Code::BackupMissing.into()),
+        RestoreMode::Snapshot => snapshot(s),
         RestoreMode::Survivors => survivor(s),
         RestoreMode::Empty => Ok((s.layout.seed.clone(), Source::Empty)),
     }
 }
 
-/// The newest backup at a site that the spec assigns a member to, and the slot that starts with it.
-fn snapshot(s: Situation<'_>) -> Option<(Slot, Source)> {
+/// The backup to restore, at a site that the spec assigns a member to, and the slot that starts with it.
+fn snapshot(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
+    let staged = |least| {
+        let (slot, data) = staging::best(s, least)?;
+        Ok((slot.clone(), Source::Snapshot { chain: staging::FILE.into(), revision: data.reach.1 }))
+    };
+    if s.spec.restore.as_ref().is_some_and(|restore| restore.revision.is_some()) {
+        return staged(Default::default());
+    }
     let held = s.layout.slots.iter().filter_map(|slot| {
         let reachable = s
             .observations
             .iter()
             .find(|(site, received)| *site == slot.site && received.age_ms < REACHABLE_MS);
-        let Copies { uid, epoch, chain, last, rejected, .. } = reachable?.1.observation.backup.as_ref()?;
+        let Copies { uid, epoch, chain, last, rejected, missing_key, .. } =
+            reachable?.1.observation.backup.as_ref()?;
         let confirmed = s.spec.restore.as_ref().map(|restore| restore.confirm.uid);
         if uid.is_some() && *uid != confirmed {
             return None;
         }
         let source = Source::Snapshot { chain: chain.clone()?, revision: *last };
-        Some(((*epoch, *last, !rejected), slot, source))
+        Some(((*epoch, *last, !rejected), slot, source, missing_key))
     });
     // Of several equal ones the first is used.
     let newest = held.reduce(|best, next| if next.0 > best.0 { next } else { best });
-    newest.map(|(_, slot, source)| (slot.clone(), source))
+    match newest.ok_or(Code::BackupMissing)? {
+        ((epoch, last, _), ..) if staging::needed(s.spec) => staged((epoch, last)),
+        (_, slot, _, Some(key)) if key.newest => {
+            Err(Reason::new(Code::BackupKeyMissing).site(&slot.site).detail(key.text.clone()))
+        }
+        (_, slot, source, _) => Ok((slot.clone(), source)),
+    }
 }
 
 /// The most recent of the data that members have left. Every voting site must have reported its data: a missing one may

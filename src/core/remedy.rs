@@ -370,6 +370,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::BackupFailed
         | C::BackupNotCopied
         | C::BackupUnverified
+        | C::BackupKeyMissing
         | C::StoreUnreadable
         | C::HibernationBackup => {
             vec![case.repair(Fault::Backup), wait]
@@ -443,6 +444,9 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         }
         C::RestoreUsed | C::StillQuorate | C::RestoreOther => vec![remove("spec.restore")],
         C::MembersSurvive => vec![case.repair(Fault::Member), remove("spec.restore")],
+        C::SourceUnusable => {
+            vec![correct(if status.cluster_id.is_some() { "spec.restore" } else { "spec.bootstrap.from" })]
+        }
         C::RestoreUnfinished => vec![correct("spec.restore")],
         C::RestoreOutdated => {
             let uid = status.uid.map_or_else(|| "UID".to_owned(), |uid| uid.to_string());

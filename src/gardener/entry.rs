@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_agent::adapters::Variables;
 use quorate_agent::fault::Fault;
-use quorate_agent::local_backups::pack::Initial;
 use quorate_backup::location::Location;
 use quorate_backup::store::{Object, Store};
 
 use crate::bucket::Bucket;
-use crate::origin::{NewestBackup, named_final};
+use crate::origin::{Initial, NewestBackup, named_final};
 
 /// The folder of the objects that say which `Etcd` has started from which backup.
 const RESTORED: &str = "restored/";

@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use crate::api::{MANAGER, OPERATION, metadata, resource};
 use crate::bucket::Bucket;
 use crate::entry::Entry;
-use crate::origin::CONFIRM;
+use crate::origin::{CONFIRM, Initial};
 use crate::refusal::{Refusal, Stop};
 use crate::seed::{RECONCILE_RETRY, RESYNC, Seed};
 use crate::translate::{self, translate};
@@ -161,6 +161,11 @@ impl Pass<'_> {
             None => self.initial(bucket.as_ref()).await?,
         };
         if let Some(initial) = initial {
+            // Without a revision: a snapshot of etcd-backup-restore may have more than its name says.
+            if let Ok(Initial { store, of, .. }) = serde_json::from_str(&initial) {
+                federation["spec"]["bootstrap"]["from"] =
+                    json!({"store": store, "of": of, "raiseRevisions": true});
+            }
             federation["metadata"]["annotations"] = json!({names::INITIAL: initial});
         }
         self.write(federation, bucket.as_ref()).await.map(Some)

@@ -3,8 +3,9 @@
 //! Only a final snapshot has every acknowledged write of its etcd, and only until another etcd has started from it.
 //! Any other backup needs the confirmation of the operator.
 
-use quorate_agent::local_backups::pack::{Initial, final_key};
+use quorate_agent::local_backups::pack::final_key;
 use quorate_snapshot::catalogue::Listed;
+use serde::{Deserialize, Serialize};
 
 use crate::refusal::Refusal;
 
@@ -14,6 +15,17 @@ pub(crate) const CONFIRM: &str = "quorate.dev/restore-revision";
 /// Whether etcd-backup-restore has named a file as its final snapshot.
 pub(crate) fn named_final(key: &str) -> bool {
     key.rsplit('.').next() == Some("final")
+}
+
+/// The backup of another etcd, with which a new federation starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Initial {
+    /// The URL of its store.
+    pub(crate) store: String,
+    /// Its name there, as for `quorate snapshot restore --of`.
+    pub(crate) of: String,
+    /// Its last revision, according to the names of its files.
+    pub(crate) revision: u64,
 }
 
 /// The newest state in the backups of one etcd.

@@ -201,7 +201,7 @@ fn found(files: &[(&str, u64, i64)]) -> NewestBackup {
         last,
         created,
         size: 1,
-        hash: None,
+        ..Listed::default()
     };
     let files: Vec<_> = files.iter().map(file).collect();
     NewestBackup::of("s3://seed", "uid", &files, &["q1/uid/final/9".to_owned()]).unwrap()

@@ -521,9 +521,9 @@ impl Runtime for KubernetesRuntime {
         let wanted = Supervised { uid: grant.uid, slot: grant.slot.clone() };
         let shared = &self.shared;
         shared.reconcile_member(&wanted, Some(&grant.settings.version)).await?;
-        let initial = Box::pin(shared.initial(grant)).await?;
-        if grant.restore.is_some() || initial.is_some() {
-            return Box::pin(shared.grant_restored(grant, initial)).await;
+        Box::pin(shared.permit_seed(grant)).await?;
+        if grant.restore.is_some() {
+            return Box::pin(shared.grant_restored(grant)).await;
         }
         shared.end_restore(&grant.slot);
         shared.supervisors.grant(grant).await
@@ -545,6 +545,14 @@ impl Runtime for KubernetesRuntime {
     }
 
     fn images(&self) -> bool {
+        true
+    }
+
+    async fn identities(&self, name: &str) -> Result<String, Fault> {
+        self.shared.text_of(name).await
+    }
+
+    fn has_tenants(&self) -> bool {
         true
     }
 

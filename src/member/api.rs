@@ -21,6 +21,7 @@ use quorate_link::causes::chain;
 use quorate_link::options::Options;
 use quorate_link::pki;
 use quorate_link::shutdown::Shutdown;
+use quorate_snapshot::timeline::Timeline;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::WatchStream;
@@ -32,7 +33,7 @@ use crate::process::logs;
 use crate::remote::Release;
 use crate::supervise::{Answer, Refusal, Request};
 use crate::volume::{Fenced, GRANT, Volume};
-use crate::{backup_proxy, restore, sample, segment};
+use crate::{backup_proxy, restore, sample, segment, timeline};
 
 struct Api {
     options: Arc<Options>,
@@ -41,6 +42,7 @@ struct Api {
     release: Release,
     shutdown: Shutdown,
     preflight: Preflight,
+    times: watch::Receiver<Timeline>,
 }
 
 /// The service, ready for the transport.
@@ -51,7 +53,9 @@ pub(crate) fn router(
     release: Release,
     shutdown: Shutdown,
 ) -> Router {
-    let api = Api { options, requests, report, release, shutdown, preflight: Preflight::default() };
+    let (recorded, times) = watch::channel(Timeline::default());
+    shutdown.spawn_until(timeline::record(Arc::clone(&options), report.clone(), recorded));
+    let api = Api { options, requests, report, release, shutdown, preflight: Preflight::default(), times };
     tonic::service::Routes::new(MemberServer::new(api)).prepare().into_axum_router()
 }
 
@@ -193,7 +197,8 @@ impl Member for Api {
 
     async fn segment(&self, call: Call<SegmentRequest>) -> Result<Response<Self::SegmentStream>, Status> {
         let SegmentRequest { epoch, after, alone } = call.into_inner();
-        segment::made(&self.options, epoch, after, alone).await.map(Response::new)
+        let times = self.times.borrow().after(after.unwrap_or(0));
+        segment::made(&self.options, epoch, after, alone, times).await.map(Response::new)
     }
 
     async fn bring(&self, call: Call<Streaming<SegmentPart>>) -> Result<Response<BringReply>, Status> {

@@ -22,6 +22,7 @@ pub mod sample;
 pub mod segment;
 mod subprocess;
 mod supervise;
+mod timeline;
 pub mod volume;
 
 pub use process::helper::exec_etcd;

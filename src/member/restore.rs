@@ -79,7 +79,7 @@ async fn made(options: &Options, volume: &Volume, permit: &Permit, log: File) ->
     }
     match &grant.restore {
         None => return Err(Reason::new(Code::HostFault).detail("the grant names nothing to restore")),
-        Some(Origin::Backup(place)) => run(grant, place, &folder).await?,
+        Some(Origin::Backup(place) | Origin::Exact(place)) => run(grant, place, &folder).await?,
         Some(Origin::Left(archived)) => {
             let rescued = rescue::replayed(options, volume, permit, archived, log).await?;
             let done = run(grant, &rescued.database(), &folder).await;
@@ -98,6 +98,7 @@ async fn run(grant: &Grant, place: &str, folder: &Path) -> Result<(), Reason> {
         .args(["snapshot", "restore", place, "--output", "json", "--of", &grant.uid.to_string()])
         .args(["--name", &grant.name, "--initial-cluster", &format!("{}={}", grant.name, grant.peer_url)])
         .args(["--initial-cluster-token", &grant.token()])
+        .args(matches!(grant.restore, Some(Origin::Exact(_))).then_some("--bump-revision=0"))
         .arg("--data-dir")
         .arg(folder)
         .stdin(Stdio::null())

@@ -15,6 +15,7 @@ use quorate_backup::full::{Identity, segment, willing};
 use quorate_link::causes::chain;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::options::Options;
+use quorate_snapshot::timeline::Timeline;
 use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -42,6 +43,8 @@ struct SegmentJob {
     /// A member without a leader is read as it is.
     #[serde(default)]
     alone: bool,
+    #[serde(default)]
+    times: Timeline,
 }
 
 /// Starts the process and returns its output as a stream.
@@ -50,9 +53,10 @@ pub(crate) async fn made(
     epoch: u32,
     after: Option<u64>,
     alone: bool,
+    times: Timeline,
 ) -> Result<BoxStream<'static, Result<SegmentPart, Status>>, Status> {
     let failed = |error: io::Error| Status::internal(format!("cannot run the backup process: {error}"));
-    let order = SegmentJob { options: Options::clone(options), epoch, after, alone };
+    let order = SegmentJob { options: Options::clone(options), epoch, after, alone, times };
     let order = serde_json::to_vec(&order).map_err(|error| failed(error.into()))?;
     let mut child = subprocess::command()
         .map_err(failed)?
@@ -119,7 +123,7 @@ async fn make() -> Result<(), Error> {
     limit().map_err(io("/proc/self"))?;
     let mut order = Vec::new();
     io::stdin().read_to_end(&mut order).map_err(io("standard input"))?;
-    let SegmentJob { options, epoch, after, alone } =
+    let SegmentJob { options, epoch, after, alone, times } =
         serde_json::from_slice(&order).map_err(|error| io("standard input")(error.into()))?;
     let client: EtcdClient = sample::client(&options).await.ok_or_else(|| {
         let source = io::Error::other("the certificates of the member cannot be used");
@@ -142,13 +146,15 @@ async fn make() -> Result<(), Error> {
     let out = io::stdout().as_fd().try_clone_to_owned().map_err(io("standard output"))?;
     let out = File::from(out);
     match after {
-        None => segment(&client, &identity, ("standard output".to_owned(), out), &|_, _| {}).await.map(drop),
+        None => segment(&client, &identity, ("standard output".to_owned(), out), times, &|_, _| {})
+            .await
+            .map(drop),
         // This process has no other work, so a full pipe may block it.
         Some(after) => {
             let path = volume.root().join("leases.json");
             let before = Leases::read(&path);
             let mut known = before.clone();
-            since(&client, &identity, after, out, &mut known).await?;
+            since(&client, &identity, after, out, &mut known, times).await?;
             if known != before
                 && let Err(error) = known.write(&path)
             {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_core::backup::history::Evidence;
 use quorate_core::backup::{
     Auth, BackupJob, BackupState, Copies, Depth, File, FileState, Listed, Now, Outcome, Plan, Reading, Role,
-    Round, Sets, Survey, Work,
+    Round, Sets, Staged, StagedData, Survey, Work,
 };
 use quorate_core::federation::member::Mark;
 use quorate_core::id::{FileId, Index, Revision, SiteName, Term, Uid};
@@ -79,6 +79,19 @@ impl World {
     /// One turn of all backup work of an agent.
     pub(crate) fn back_up(&mut self, s: usize, local_backups: &mut LocalBackups, now_ms: u64) {
         self.label(s, local_backups);
+        local_backups.local.staged = local_backups.job.stage.as_ref().map(|stage| {
+            let wanted = stage.spec.restore.as_ref().and_then(|restore| restore.revision);
+            let all = self.sites[s].backups.iter().filter_map(|(uid, folder)| folder.earlier(*uid, ""));
+            let found = all
+                .min_by_key(|found| found.saved_at)
+                .filter(|found| wanted <= Some(found.revision.0.cast_unsigned()));
+            let data = found.map(|found| StagedData {
+                uid: Some(found.uid),
+                reach: found.reach(),
+                text: found.place,
+            });
+            Box::new(Staged { spec: stage.digest, result: data.ok_or_else(|| "no such state".into()) })
+        });
         if let Some(spec) = local_backups.job.assignment.survey {
             let own =
                 self.sites[s].backups.iter().filter_map(|(uid, folder)| folder.earlier(*uid, "the folder"));
@@ -237,6 +250,7 @@ impl World {
             epoch: local_backups.job.assignment.epoch,
             cluster: Some(evidence.cluster),
             auth: Auth { enabled: true, revision: to.users },
+            keys: None,
             hash: None,
             served: (!round.leader.sealing)
                 .then_some((node.id, Mark { term: Term(node.term()), index: applied })),

@@ -68,7 +68,13 @@ impl World {
             return false;
         }
         let confirm = Confirmed { uid, epoch: epoch.next() };
-        let restore = Some(RestoreSpec { mode: RestoreMode::Survivors, confirm, lost_sites: None });
+        let restore = Some(RestoreSpec {
+            mode: RestoreMode::Survivors,
+            confirm,
+            lost_sites: None,
+            revision: None,
+            revision_epoch: None,
+        });
         Cr::new(Spec { restore, ..Spec::clone(&current.spec) }, &self.key)
             .map(|cr| self.apply_spec(cr))
             .is_some()

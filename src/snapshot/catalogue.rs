@@ -6,7 +6,7 @@ use crate::inspect::Summary;
 use crate::mvcc::HashKv;
 
 /// A backup file as described by its name or its manifest entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listed {
     /// Its key in the store.
     pub key: String,
@@ -24,6 +24,10 @@ pub struct Listed {
     pub size: u64,
     /// HashKV of the live etcd for the data up to here.
     pub hash: Option<HashKv>,
+    /// The oldest revision in the history that a full snapshot contains, if that is known.
+    pub oldest: Option<u64>,
+    /// The public keys for which it is encrypted.
+    pub recipients: Vec<String>,
 }
 
 /// The point to restore to.
@@ -57,6 +61,20 @@ pub struct Plan<'a> {
     pub deltas: Vec<&'a Listed>,
 }
 
+impl Plan<'_> {
+    /// All its files.
+    pub fn files(&self) -> impl Iterator<Item = &Listed> {
+        std::iter::once(self.full).chain(self.deltas.iter().copied())
+    }
+
+    /// The last revision before the first gap.
+    pub fn end(&self) -> u64 {
+        let next =
+            |end: u64, file: &&Listed| if file.first <= end.saturating_add(1) { file.last } else { end };
+        self.deltas.iter().fold(self.full.last, next)
+    }
+}
+
 /// All backup sets that lead to the requested point, the shortest first. A longer one helps if a snapshot is damaged.
 pub fn plans(files: &[Listed], restore_point: RestorePoint) -> Vec<Plan<'_>> {
     let epoch = files.iter().map(|file| file.epoch).max();
@@ -79,7 +97,17 @@ pub fn plans(files: &[Listed], restore_point: RestorePoint) -> Vec<Plan<'_>> {
         });
         needed.copied().collect()
     };
-    fulls.map(|full| Plan { full, deltas: deltas(full) }).collect()
+    let mut plans: Vec<_> = fulls.map(|full| Plan { full, deltas: deltas(full) }).collect();
+    // The revisions between the last changes of one set and the next full snapshot are only in that one's history.
+    if let Some(until) = restore_point.until() {
+        let later =
+            files.iter().find(|file| file.oldest.is_some_and(|oldest| (oldest..file.last).contains(&until)));
+        if let Some(full) = later {
+            plans.retain(|plan| plan.end() >= until);
+            plans.push(Plan { full, deltas: Vec::new() });
+        }
+    }
+    plans
 }
 
 /// Groups files by etcd cluster, because revisions are comparable only within one: across clusters, the highest one
@@ -106,7 +134,16 @@ mod tests {
 
     fn file(key: &str, first: u64, last: u64) -> Listed {
         let created = i64::try_from(last).unwrap();
-        Listed { key: key.into(), full: first == 0, epoch: 0, first, last, created, size: 1, hash: None }
+        Listed {
+            key: key.into(),
+            full: first == 0,
+            epoch: 0,
+            first,
+            last,
+            created,
+            size: 1,
+            ..Listed::default()
+        }
     }
 
     fn keys(files: &[Listed], restore_point: RestorePoint) -> Vec<String> {

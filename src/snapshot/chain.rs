@@ -14,6 +14,7 @@ use crate::inspect::{Member, members};
 use crate::mvcc::{self, Compaction, Contents, HashKv, Hashing, Revision, Row, name};
 use crate::proto::Message;
 use crate::segment::{Lease, Sidecar};
+use crate::sequence::Sequence;
 
 /// TTL in seconds of a lease of which only the id is known. Most leases in Kubernetes belong to events, which live for
 /// an hour. A client that renews or revokes the lease corrects a long TTL; a short one deletes keys too early.
@@ -89,10 +90,11 @@ impl Chain {
         let begun = self.full.copy(file).and_then(|sealed| Ok((sealed, Merge::begin(file, until)?)));
         let (sealed, mut merge) = begun.map_err(|error| error.of(&self.full.name))?;
         for delta in &self.deltas {
-            if until.is_some_and(|until| merge.last >= until) {
+            if !merge.sequence.next_file() {
                 break;
             }
             merge.delta(delta).map_err(|error| error.of(&delta.name))?;
+            delta.release();
         }
         let released = merge.released;
         let built = Built { sealed, ..merge.finish()? };
@@ -119,11 +121,9 @@ struct Merge<'a> {
     edit: Edit<BufWriter<OffsetWriter<'a>>>,
     tail: Tail,
     meta: Rows,
-    until: Option<u64>,
-    /// The last revision so far.
-    last: u64,
-    /// Ordinal of its last row; `None` until an artefact has contributed a row.
-    open: Option<u64>,
+    sequence: Sequence,
+    /// The last rows of the full snapshot are left out.
+    shortened: bool,
     changes: u64,
     /// Compact revision of the source as of the last incremental backup.
     compacted: Option<u64>,
@@ -141,40 +141,47 @@ impl<'a> Merge<'a> {
         let buckets = db.buckets()?;
         let compaction = mvcc::compaction(&db, &buckets)?;
         let first = mvcc::revision(&db, &buckets, compaction)?;
-        if let Some(requested) = until.filter(|requested| *requested < first) {
-            return Err(Error::Before { requested, first });
+        let sequence = Sequence::new(first, compaction.revision(), until)?;
+        let end = (sequence.last < first).then(|| Revision { main: sequence.last + 1, sub: 0 }.key(false));
+        let mut seen = BTreeSet::new();
+        if let Some(end) = &end {
+            // A lease may have ended before the snapshot, and a key without its lease would never expire.
+            mvcc::after(&db, &buckets, 0, |key, value| {
+                let lease = Row::parse(key, value).and_then(|row| row.lease()).map_err(Error::Damaged)?;
+                seen.extend(Some(lease).filter(|lease| *lease != 0 && key < end.as_slice()));
+                Ok::<(), Error>(())
+            })?;
         }
         let leases = mvcc::leases(&db, &buckets)?;
         let meta = mvcc::rows(&db, &buckets, name::META)?;
         let mut edit = Edit::open(file)?;
-        let tail = edit.tail(name::KEY)?;
+        let tail = edit.tail_before(name::KEY, end.as_deref())?;
         Ok(Self {
             edit,
             tail,
             meta,
-            until,
-            last: first,
-            open: None,
+            sequence,
+            shortened: end.is_some(),
             changes: 0,
             compacted: None,
             released: compaction.revision(),
             leases,
-            seen: BTreeSet::new(),
+            seen,
         })
     }
 
     fn delta(&mut self, delta: &Artefact) -> Result<(), Error> {
-        self.open = None;
         delta.rows(&mut |key, value| self.row(key, value))?;
         if let Some(segment) = delta.segment() {
             let compacted = u64::try_from(segment.footer().compact_revision).ok();
             // A compaction after the last restored revision has not happened yet.
-            self.compacted = self.compacted.max(compacted.filter(|compacted| *compacted <= self.last));
+            self.compacted =
+                self.compacted.max(compacted.filter(|compacted| *compacted <= self.sequence.last));
         }
         if let Some(Sidecar { rev, leases, .. }) = delta.sidecar()? {
             // The list of leases is exact only at its own revision. Otherwise keep the known ones: an extra lease does
             // less harm than a missing one.
-            if rev == self.last {
+            if rev == self.sequence.last {
                 self.leases.clear();
                 self.seen.clear();
             }
@@ -185,22 +192,9 @@ impl<'a> Merge<'a> {
 
     fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let row = Row::parse(key, value).map_err(Error::Damaged)?;
-        let Revision { main, sub } = row.revision;
-        if self.until.is_some_and(|until| main > until) {
+        if !self.sequence.admits(row.revision)? {
             return Ok(());
         }
-        let next = self.open.map_or(0, |open| open + 1);
-        if self.open.is_some() && main == self.last && sub >= next {
-            if sub != next {
-                return Err(Error::Damaged("a change inside a revision is missing"));
-            }
-        } else if main <= self.last {
-            // An earlier artefact contained it.
-            return Ok(());
-        } else if main != self.last + 1 || sub != 0 {
-            return Err(Error::Gap { after: self.last, found: main });
-        }
-        (self.last, self.open) = (main, Some(sub));
         self.changes += 1;
         let lease = row.lease().map_err(Error::Damaged)?;
         if lease != 0 {
@@ -210,11 +204,8 @@ impl<'a> Merge<'a> {
     }
 
     fn finish(mut self) -> Result<Built, Error> {
-        let Self { last, changes, .. } = self;
-        if let Some(requested) = self.until.filter(|requested| *requested > last) {
-            return Err(Error::Beyond { requested, last });
-        }
-        if changes > 0 {
+        let (last, changes) = (self.sequence.finish()?, self.changes);
+        if changes > 0 || self.shortened {
             self.edit.close(name::KEY, self.tail)?;
             for id in self.seen {
                 self.leases.entry(id).or_insert(LEASE_TTL);

@@ -32,11 +32,13 @@ pub enum Error {
         found: u64,
     },
     /// The requested revision is before the full snapshot.
-    #[error("revision {requested} is before the full snapshot, which is at {first}: take an older one")]
+    #[error(
+        "revision {requested} is before the full snapshot, whose history begins at {first}: take an older one"
+    )]
     Before {
         /// The requested revision.
         requested: u64,
-        /// The revision of the full snapshot.
+        /// The oldest revision in the full snapshot.
         first: u64,
     },
     /// The requested revision is after the end of the backup.

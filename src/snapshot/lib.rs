@@ -5,6 +5,7 @@
 //! - a [`chain`] is a backup set, a full snapshot with its incremental backups, and merges them into one database;
 //! - [`restore`] creates a data directory from it, [`compact`] a smaller snapshot; [`inspect`] reports the contents,
 //!   [`usage`] what fills it, [`v2`] whether it has data of the v2 API;
+//! - [`keyspace`] reads keys without building a database; [`moment`] finds the revision of a time in a [`timeline`];
 //! - [`retention`] selects expired backups.
 //!
 //! The crate uses neither the network nor a clock, and its threads end with the call that started them. No file is
@@ -20,13 +21,17 @@ pub mod chain;
 pub mod compact;
 mod error;
 pub mod inspect;
+pub mod keyspace;
 pub mod manifest;
+pub mod moment;
 pub mod mvcc;
 mod proto;
 pub mod restore;
 pub mod retention;
 pub mod seal;
 pub mod segment;
+mod sequence;
+pub mod timeline;
 pub mod usage;
 pub mod v2;
 pub mod wal;

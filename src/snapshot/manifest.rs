@@ -155,6 +155,9 @@ pub struct Segment {
     /// The member that an agent has made it from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served: Option<Served>,
+    /// The public keys of age for which the file is encrypted. Size and SHA-256 are those of the encrypted file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recipients: Vec<String>,
 }
 
 /// How far the log of a member was when it was backed up. It must never start on a shorter one.
@@ -205,7 +208,8 @@ pub struct Break {
 pub struct Verify {
     /// The full snapshot.
     pub segment: String,
-    /// `hashkv` if HashKV equals that of the live etcd, `pages` if that one is unknown and only the pages were read.
+    /// `hashkv` if HashKV equals that of the live etcd, `pages` if that one is unknown and only the pages were read,
+    /// `checksum` if the files are encrypted and there is no key.
     pub method: String,
     /// It can be restored.
     pub ok: bool,

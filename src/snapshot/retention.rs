@@ -34,8 +34,14 @@ struct Chain<'a> {
 }
 
 /// Returns the backup files to delete, in the order in which they were written. `created` returns the time of an entry
-/// in seconds since 1970.
-pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) -> Vec<&Segment> {
+/// in seconds since 1970. With `changes_since`, exactly the sets with states after that time keep their incremental
+/// backups, as far as the size permits.
+pub fn retire(
+    entries: &[Entry],
+    keep: Keep,
+    changes_since: Option<i64>,
+    created: impl Fn(&Entry) -> i64,
+) -> Vec<&Segment> {
     let mut chains = Vec::<Chain<'_>>::new();
     for (entry, segment) in live(entries) {
         if let Some(chain) = chains.iter_mut().find(|chain| chain.id == segment.chain) {
@@ -69,6 +75,14 @@ pub fn retire(entries: &[Entry], keep: Keep, created: impl Fn(&Entry) -> i64) ->
                 (first && age < DAY, first)
             }
         };
+        let next = chains.get(number + 1);
+        // A set without changes adds no state if the next one begins where it ends.
+        let repeated = chain.segments.len() == 1
+            && next.is_some_and(|next| {
+                (next.epoch, next.segments.first().map(|full| full.last_rev)) == end(chain)
+            });
+        let whole =
+            changes_since.map_or(whole, |since| !repeated && next.is_none_or(|next| next.created > since));
         if number < safe && !whole {
             let old = chain.segments.iter().filter(|segment| !full || segment.kind != Kind::Full);
             gone.extend(old.map(|segment| segment.id.as_str()));
@@ -134,6 +148,7 @@ mod tests {
             auth_rev: 0,
             auth_enabled: false,
             served: None,
+            recipients: Vec::new(),
             hashkv: None,
         };
         Entry { segment: Some(segment), ..entry(kind, at) }
@@ -145,8 +160,28 @@ mod tests {
     }
 
     fn gone(entries: &[Entry], keep: Keep) -> String {
-        let gone = retire(entries, keep, |entry| entry.at.parse().unwrap());
+        let gone = retire(entries, keep, None, |entry| entry.at.parse().unwrap());
         gone.iter().map(|segment| segment.id.as_str()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn every_change_of_the_requested_time_stays() {
+        let ages = [
+            ("f1", 5 * DAY),
+            ("d1", 5 * DAY),
+            ("f2", 4 * DAY),
+            ("d2", DAY),
+            ("f3", 20),
+            ("d3", 15),
+            ("f4", 10),
+            ("f5", 5),
+        ];
+        let now = 9 * WEEK + 30;
+        let mut entries = ages.map(|(id, age)| segment(id, now - age)).to_vec();
+        entries.push(verified("f5", true));
+        let gone =
+            retire(&entries, Keep::Tiered(now), Some(now - 2 * DAY), |entry| entry.at.parse().unwrap());
+        assert_eq!(gone.iter().map(|segment| segment.id.as_str()).collect::<Vec<_>>(), ["d1", "f4"]);
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub fn append(file: &File) -> io::Result<()> {
 }
 
 /// The SHA-256 of the first bytes of a source.
-pub(crate) fn sha256(source: &impl Source, end: u64) -> io::Result<[u8; LENGTH]> {
+pub fn sha256(source: &impl Source, end: u64) -> io::Result<[u8; LENGTH]> {
     let mut hash = Sha256::new();
     update(&mut hash, source, 0..end)?;
     Ok(hash.finalize().into())

@@ -259,7 +259,7 @@ fn metrics() -> String {
         let _ =
             writeln!(text, "| `{full}` | {kind} | {} | {} |", labels.join(", "), help.trim_end_matches('.'));
     }
-    text
+    text + "| `quorate_host_backup_age_seconds` | gauge |  | Of `quorate snapshot keep`, not of the agent: time since its backup had every change |\n"
 }
 
 /// A status of which only the name matters.

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use quorate_backup::store::{canonical, self_contained};
-use quorate_core::id::{SiteName, Uid};
+use quorate_core::id::{FederationKey, SiteName, Uid};
 use quorate_core::reason::{Code, Reason};
 
 use crate::adapters::Variables;
 use crate::fault::Fault;
+use crate::local_backups::listing::Label;
 
 /// Whether a store is reached with the credentials or the file system of the agent, which all federations share.
 pub fn is_shared(url: &str, credentials: Option<&Variables>) -> bool {
@@ -22,6 +23,44 @@ pub fn forbidden(site: &SiteName, url: &str, why: &str) -> Fault {
 /// Whether a fault is such a refusal, which does not pass by itself.
 pub(super) fn is_forbidden(fault: &Fault) -> bool {
     fault.problem.as_ref().is_some_and(|reason| reason.code == Code::StoreForbidden)
+}
+
+/// Which backup of a place a new federation starts with; none if the place has none of quorate. In a `restricted` one it
+/// gets only those of its own namespace, and learns nothing of others.
+pub(super) fn source(
+    mut all: Vec<(Uid, Vec<Label>)>,
+    new: &FederationKey,
+    of: Option<&str>,
+    restricted: bool,
+) -> Result<Option<String>, String> {
+    if restricted {
+        let own = |label: &Label| matches!(label, Label::Name(name) if name.split('.').next() == Some(new.namespace.as_str()));
+        all.retain(|(uid, labels)| labels.iter().any(own) && of.is_none_or(|of| of == uid.to_string()));
+        if all.is_empty() {
+            return Err(format!(
+                "it has no such backup of the namespace {}; by rule I22 any other is read only from a bucket, with spec.bootstrap.from.credentials",
+                new.namespace
+            ));
+        }
+    }
+    let name = Label::name(new);
+    let rank = |labels: &[Label]| {
+        (labels.contains(&name), !labels.iter().any(|label| matches!(label, Label::Deleted(..))))
+    };
+    let best = all.iter().map(|(_, labels)| rank(labels)).max();
+    let mut uids: Vec<_> =
+        all.iter().filter(|(_, labels)| Some(rank(labels)) == best).map(|(uid, _)| uid.to_string()).collect();
+    match of {
+        Some(of) => Ok(Some(of.to_owned())),
+        None if uids.len() > 1 => {
+            uids.truncate(8);
+            Err(format!(
+                "it has backups of several etcds, such as {}; name one in spec.bootstrap.from.of",
+                uids.join(", ")
+            ))
+        }
+        None => Ok(uids.pop()),
+    }
 }
 
 /// What the operator of a site permits to one namespace.
@@ -73,6 +112,29 @@ mod tests {
 
     fn variables(names: &str) -> Variables {
         names.split(' ').map(|name| (name.into(), "x".into())).collect()
+    }
+
+    #[test]
+    fn a_shared_store_gives_a_tenant_only_the_backups_of_its_namespace() {
+        let named = |name: &str| vec![Label::Name(name.to_owned())];
+        let all = vec![
+            (Uid(1), named("a.main")),
+            (Uid(2), named("a.other")),
+            (Uid(3), named("ab.main")),
+            (Uid(4), Vec::new()),
+        ];
+        let choose = |namespace: &str, name: &str, of: Option<u128>, restricted| {
+            let new = FederationKey { namespace: namespace.parse().unwrap(), name: name.parse().unwrap() };
+            source(all.clone(), &new, of.map(|uid| Uid(uid).to_string()).as_deref(), restricted)
+        };
+        assert_eq!(choose("a", "main", None, true), Ok(Some(Uid(1).to_string())));
+        assert_eq!(
+            [2, 3, 4, 5].map(|uid| choose("a", "main", Some(uid), true).is_ok()),
+            [true, false, false, false]
+        );
+        assert!(choose("c", "main", None, true).is_err() && choose("c", "main", Some(4), false).is_ok());
+        let several = choose("a", "copy", None, true).unwrap_err();
+        assert_eq!([1, 2, 3].map(|uid| several.contains(&Uid(uid).to_string())), [true, true, false]);
     }
 
     #[test]

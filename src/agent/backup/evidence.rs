@@ -89,7 +89,10 @@ impl<R: Runtime> Backups<R> {
             return Ok(evidence);
         };
         // A file that cannot be read proves nothing; the audit finds it.
-        if let Ok(Ok(changes)) = repository.open(set.last(), |segment| segment.last_changes(COMPARED)).await {
+        if let Ok(Ok(changes)) = repository
+            .open(set.last(), self.local_backups.identities(), |segment| segment.last_changes(COMPARED))
+            .await
+        {
             evidence.last_changes = has(&client, changes, set.last().last).await?;
         }
         if let Some((at, _)) = set.head.hash.filter(|_| is_small(leader.db_size)) {

@@ -48,13 +48,19 @@ impl<R: Runtime> Backups<R> {
         let arriving = repository.arriving(FileId(crate::ids::uuid()));
         let id = arriving.id.to_string();
         let incoming = Incoming::begin(&repository.store, &repository.uid.to_string(), &id).await;
-        let mut incoming = incoming.map_err(|error| fault(&error))?;
+        // A change of the keys ends this work, and begins a new set.
+        let recipients = self.local_backups.0.job.borrow().assignment.spec.recipients().to_vec();
+        let mut incoming =
+            incoming.and_then(|incoming| incoming.encrypted(&recipients)).map_err(|error| fault(&error))?;
         incoming.write(&first).await.map_err(|error| fault(&error))?;
         while let Some(part) = parts.next().await.transpose()? {
             incoming.write(&part).await.map_err(|error| fault(&error))?;
         }
         let (found, sha256) = incoming.finish().await.map_err(|error| fault(&error))?;
-        if after.is_some_and(|set| found.auth != set.head.auth.revision) {
+        // Beside a full snapshot the keys are saved all the same, and the next round finds the change.
+        let current =
+            |set: &Set| round.set() == Some(set) && reading.auth.is_none_or(|auth| auth == set.head.auth);
+        if after.is_some_and(|set| found.auth != set.head.auth.revision && current(set)) {
             return Err(Interrupted::Gone(
                 "users or roles were changed, which incremental backups do not contain".to_owned(),
             ));

@@ -12,10 +12,13 @@ mod bucket;
 mod evidence;
 mod file;
 mod gather;
+mod keys;
 mod moving;
 mod ownership;
+pub mod reader;
 mod replicate;
 mod save;
+mod stage;
 mod survey;
 
 use std::sync::Arc;
@@ -47,9 +50,15 @@ pub struct Backups<R> {
 
 impl<R: Runtime> Backups<R> {
     /// Runs until it is dropped with the federation's task.
-    pub async fn run(self) {
+    pub async fn run(self: Arc<Self>) {
         // A verification may take minutes, and does not depend on which site makes the backups.
-        future::join(self.follow_job(), self.local_backups.maintain()).await;
+        future::join4(
+            self.follow_job(),
+            self.follow_keys(),
+            self.follow_stage(),
+            self.local_backups.maintain(),
+        )
+        .await;
     }
 
     async fn follow_job(&self) {

@@ -14,6 +14,7 @@ use super::{Backups, sender};
 use crate::adapters::Runtime;
 use crate::fault::Fault;
 use crate::local_backups::Offer;
+use crate::peers::Standby;
 
 /// All files are offered again at this interval: an older agent does not report that it has lost some.
 const OFFER_INTERVAL: Duration = Duration::from_mins(5);
@@ -94,7 +95,7 @@ impl<R: Runtime> Backups<R> {
         let mut standbys = self.peers.standbys();
         while needs_standbys(assignment.others.len()) {
             let here = standbys.borrow_and_update().clone();
-            let copies = here.iter().map(|(pod, channel)| self.copy_to_standby(assignment, pod, channel));
+            let copies = here.iter().map(|(pod, standby)| self.copy_to_standby(assignment, pod, standby));
             // They never return; without any there is nothing to do.
             let copies = future::join_all(copies).then(|_| future::pending());
             tokio::select! {
@@ -111,7 +112,7 @@ impl<R: Runtime> Backups<R> {
     }
 
     /// A standby replica publishes nothing. It lists its files for each offer, and counts while it accepts them.
-    async fn copy_to_standby(&self, assignment: &Assignment, pod: &str, channel: &Channel) {
+    async fn copy_to_standby(&self, assignment: &Assignment, pod: &str, Standby { channel, node }: &Standby) {
         let (mut files, mut attempts) =
             (self.local_backups.0.files.subscribe(), Attempts::new(&self.names.site, pod));
         loop {
@@ -120,7 +121,11 @@ impl<R: Runtime> Backups<R> {
             let replicated = Box::pin(self.replicate(assignment, channel, &offered, None)).await;
             let holds = replicated.is_ok() && !offered.is_empty();
             self.local_backups.edit_state(|local| {
-                if holds { local.standbys.insert(pod.to_owned()) } else { local.standbys.remove(pod) }
+                if holds {
+                    local.standbys.insert(pod.to_owned(), node.clone())
+                } else {
+                    local.standbys.remove(pod)
+                }
             });
             match replicated {
                 Ok(_) => {
@@ -135,7 +140,13 @@ impl<R: Runtime> Backups<R> {
 
     /// The files that other places get.
     pub(super) fn offered(&self) -> Vec<File> {
-        self.local_backups.sets().map(|sets| sets.offered().to_vec()).unwrap_or_default()
+        let assignment = self.local_backups.0.job.borrow().assignment.clone();
+        let sets = self
+            .local_backups
+            .sets()
+            .ok()
+            .filter(|sets| !sets.newest().is_some_and(|set| assignment.withholds(set)));
+        sets.map(|sets| sets.offered().to_vec()).unwrap_or_default()
     }
 
     pub(super) fn offer(&self, files: Vec<FileId>) -> Offer {

@@ -138,7 +138,9 @@ impl<R: Runtime> Backups<R> {
         let (standbys, offer) =
             (self.peers.standbys().borrow().clone(), Offer { deleted: true, ..self.offer(Vec::new()) });
         let standbys = future::join_all(
-            standbys.values().map(|channel| self.peers.lacks(channel, super::sender(assignment), &offer)),
+            standbys
+                .values()
+                .map(|standby| self.peers.lacks(&standby.channel, super::sender(assignment), &offer)),
         );
         let late = |_| Err(Fault::new("it does not answer"));
         if let Err(fault) = tokio::time::timeout(LABEL_TIMEOUT, future::join(stores, standbys))

@@ -195,7 +195,9 @@ async fn act(
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
         Action::Resume => runtime.resume().await,
         Action::Grant(grant) => {
-            if let (Some(local_backups), Some(Origin::Backup(_))) = (local_backups, &grant.restore) {
+            if let (Some(local_backups), Some(Origin::Backup(place))) = (local_backups, &grant.restore)
+                && *place == local_backups.path()
+            {
                 Box::pin(local_backups.before_restore()).await?;
             }
             runtime.grant(&grant).await

@@ -35,6 +35,7 @@ pub fn router(registry: Arc<Registry>) -> Router {
         .route("/v1/federations/{namespace}/{name}/check/{version}", post(check))
         .route("/v1/federations/{namespace}/{name}/reclaim", post(reclaim))
         .route("/v1/federations/{namespace}/{name}/events", get(events))
+        .route("/v1/federations/{namespace}/{name}/access", get(access))
         .with_state(registry)
 }
 
@@ -187,6 +188,16 @@ async fn reclaim(
             registry.reclaim(&key).await;
             axum::Json(before).into_response()
         }
+        Err(response) => *response,
+    }
+}
+
+async fn access(
+    State(registry): State<Arc<Registry>>,
+    Path((namespace, name)): Path<(String, String)>,
+) -> Response {
+    match key(&namespace, &name).and_then(|key| find(&registry, &key).map(|_| key)) {
+        Ok(key) => axum::Json(registry.access(&key).await).into_response(),
         Err(response) => *response,
     }
 }

@@ -70,9 +70,10 @@ pub(super) async fn delete(State(registry): State<Arc<Registry>>, Path(uid): Pat
 async fn remove(registry: &Registry, Leftover { federation, backups }: &Leftover) -> Result<(), Fault> {
     let peers = FederationPeers::new(Arc::clone(registry.mesh()), federation.clone());
     let (standbys, offer) = (peers.standbys().borrow().clone(), Offer { remove: true, ..Offer::default() });
-    for (pod, channel) in standbys.iter() {
-        let removed =
-            peers.lacks(channel, Sender { uid: Some(backups.uid), epoch: backups.epoch }, &offer).await;
+    for (pod, standby) in standbys.iter() {
+        let removed = peers
+            .lacks(&standby.channel, Sender { uid: Some(backups.uid), epoch: backups.epoch }, &offer)
+            .await;
         removed.map_err(|fault| {
             Fault::new(format!("the standby replica {pod} still has its copies: {fault}"))
         })?;

@@ -10,7 +10,7 @@ use crate::adapters::Variables;
 use crate::fault::Fault;
 
 /// The command, without arguments. Its temporary files lie beside the backups, and not on etcd's disk.
-pub(super) fn snapshot(program: &Path, folder: &Path) -> Command {
+pub(crate) fn snapshot(program: &Path, folder: &Path) -> Command {
     let mut command = Command::new(program);
     command.arg("snapshot").env("TMPDIR", folder).stdin(Stdio::null()).kill_on_drop(true);
     command
@@ -18,7 +18,7 @@ pub(super) fn snapshot(program: &Path, folder: &Path) -> Command {
 
 /// Sets the credentials of one federation, and removes those of the agent. Other variables, such as `LD_PRELOAD`, would
 /// give the owner of a Secret control of the process.
-pub(super) fn only_with(command: &mut Command, variables: &Variables) {
+pub(crate) fn only_with(command: &mut Command, variables: &Variables) {
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_meant(name)) {
         command.env_remove(name);
     }
@@ -26,12 +26,12 @@ pub(super) fn only_with(command: &mut Command, variables: &Variables) {
 }
 
 /// Runs the command to its end; its error output becomes the fault.
-pub(super) async fn run(command: &mut Command) -> Result<(), Fault> {
+pub(crate) async fn run(command: &mut Command) -> Result<(), Fault> {
     output(command).await.map(drop)
 }
 
 /// Runs the subprocess, and returns what it has printed.
-pub(super) async fn output(command: &mut Command) -> Result<String, Fault> {
+pub(crate) async fn output(command: &mut Command) -> Result<String, Fault> {
     let output = command.output().await.map_err(|error| Fault::from_error(&error))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

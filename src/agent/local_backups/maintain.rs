@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures::future;
+use quorate_backup::encryption::VARIABLE;
 use quorate_core::backup::{Assignment, BackupJob, Depth, Role, Schedule, Sets};
+use quorate_core::federation::spec::BackupSpec;
 use quorate_core::id::{FileId, Uid};
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
@@ -173,10 +175,12 @@ impl LocalBackups {
         // The semaphore is never closed.
         let _turn = AT_ONCE.acquire().await;
         let mut prune = child::snapshot(&self.0.program, &self.0.folder);
+        let hours =
+            self.0.job.borrow().assignment.spec.keep_changes_hours.unwrap_or(BackupSpec::KEEP_CHANGES_H);
+        prune.args(["prune", &format!("--keep-changes={hours}")]).env(VARIABLE, self.identities().expose());
         if let Some(variables) = credentials {
             child::only_with(&mut prune, variables);
         }
-        child::run(prune.args(["prune", "--output", "json", "--of", &uid.to_string(), place]).args(options))
-            .await
+        child::run(prune.args(["--output", "json", "--of", &uid.to_string(), place]).args(options)).await
     }
 }

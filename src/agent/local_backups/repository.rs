@@ -7,13 +7,14 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_backup::encryption::Identities;
 use quorate_backup::full::Identity;
 use quorate_backup::incoming::{Incoming, key};
 use quorate_backup::journal::{Journal, folder};
 use quorate_backup::location::created;
 use quorate_backup::store::Store;
 use quorate_backup::{Error, remote, work};
-use quorate_core::backup::{Auth, Depth, Earlier, File, FileState, Listed, Sets};
+use quorate_core::backup::{Auth, Depth, Earlier, File, FileState, Listed, Set, Sets, fingerprint};
 use quorate_core::controller::DataHash;
 use quorate_core::federation::member::Mark;
 use quorate_core::id::{ClusterId, Epoch, FileId, Index, MemberId, Revision, SiteName, Term, Uid};
@@ -43,6 +44,8 @@ pub(crate) struct Repository {
     manifest: Turn<Option<Manifest>>,
     sets: Mutex<Arc<Sets>>,
     labels: Mutex<Vec<Label>>,
+    /// The different lists of public keys for which files are encrypted.
+    recipients: Mutex<Vec<Vec<String>>>,
     /// The files that are being written, and have no entry yet.
     arriving: Mutex<Vec<FileId>>,
 }
@@ -105,6 +108,7 @@ pub(crate) fn listed(entry: &Entry, state: FileState) -> Option<Listed> {
         auth: Auth { enabled: segment.auth_enabled, revision: segment.auth_rev },
         hash: segment.hashkv.map(hash),
         served: segment.served.map(served),
+        keys: fingerprint(&segment.recipients),
     })
 }
 
@@ -175,19 +179,38 @@ pub(crate) async fn copy(
     if seal::text(&incoming.sha256()) != segment.sha256 {
         return Err(Fault::new(format!("{place} is damaged in {}", from.url())));
     }
-    incoming.finish().await.map(drop).map_err(|error| fault(&error))
+    incoming.finish_copy(segment).await.map(drop).map_err(|error| fault(&error))
 }
 
 impl Repository {
     /// Reads nothing yet. `site` is the one that writes.
     pub(crate) fn new(store: Store, uid: Uid, site: SiteName) -> Arc<Self> {
-        let (manifest, sets, labels, arriving) = Default::default();
-        Arc::new(Self { store, uid, site, manifest, sets, labels, arriving })
+        let (manifest, sets, labels, recipients, arriving) = Default::default();
+        Arc::new(Self { store, uid, site, manifest, sets, labels, recipients, arriving })
     }
 
     /// The sets, as they were found last.
     pub(crate) fn sets(&self) -> Arc<Sets> {
         Arc::clone(&self.sets.lock())
+    }
+
+    /// The public keys for which a set is encrypted.
+    pub(crate) fn recipients(&self, set: &Set) -> Vec<String> {
+        self.recipients
+            .lock()
+            .iter()
+            .find(|list| fingerprint(list) == set.head.keys)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    fn note_recipients(&self, entries: &[Entry]) {
+        let mut known = self.recipients.lock();
+        for segment in entries.iter().filter_map(|entry| entry.segment.as_ref()) {
+            if !segment.recipients.is_empty() && !known.contains(&segment.recipients) {
+                known.push(segment.recipients.clone());
+            }
+        }
     }
 
     fn change(&self, change: impl FnOnce(&mut Sets)) {
@@ -238,6 +261,7 @@ impl Repository {
     async fn load(&self) -> Result<Manifest, Fault> {
         let mut journal = self.journal().await?;
         let entries = std::mem::take(&mut journal.entries);
+        self.note_recipients(&entries);
         self.change(|known| {
             let before = std::mem::replace(known, sets(&entries));
             known.inherit(&before);
@@ -280,11 +304,12 @@ impl Repository {
     pub(crate) async fn open<T: Send + 'static>(
         &self,
         file: &File,
+        identities: Identities,
         read: impl FnOnce(Segment<Bytes>) -> Result<T, quorate_snapshot::Error> + Send + 'static,
     ) -> Result<Result<T, quorate_snapshot::Error>, Fault> {
         let bytes = remote::open(&self.store, &self.key(file.id), file.size).await;
         let bytes = bytes.map_err(|error| Fault::from_error(&error))?;
-        Ok(work(move || read(Segment::open(bytes)?)).await)
+        Ok(work(move || read(Segment::open(identities.open(bytes)?)?)).await)
     }
 
     /// Lists the files, and reads those of a depth.
@@ -298,9 +323,19 @@ impl Repository {
         let local = self.store.folder().is_some();
         let mut done = Vec::new();
         let mut result = Ok(());
-        for file in self.sets().to_read(depth) {
+        let files = self.sets().to_read(depth);
+        // The checksum inside an encrypted file needs the key; that in its entry does not.
+        let plain = self.recipients.lock().is_empty();
+        let mut entries = self.entries(if plain { &[] } else { &files }).await?.into_iter();
+        for file in files {
             let _turn = READS[usize::from(local)].acquire().await;
-            match self.open(&file, |segment| segment.check()).await {
+            let checked = match entries.next().and_then(|entry| entry.segment) {
+                Some(listed) => remote::check(&self.store, &self.key(file.id), &listed)
+                    .await
+                    .map_err(|error| Fault::from_error(&error)),
+                None => self.open(&file, Identities::default(), |segment| segment.check()).await,
+            };
+            match checked {
                 Ok(Ok(())) => done.push(file),
                 // A bucket that does not answer says nothing about the file.
                 Ok(Err(quorate_snapshot::Error::Database(bolt::Error::Io(error))))
@@ -357,6 +392,7 @@ impl Repository {
             None => self.load().await?,
         };
         file.stays = true;
+        self.note_recipients(std::slice::from_ref(&entry));
         let (seq, external) = if let Some(known) = self.sets().file(file.id) {
             (known.seq, false)
         } else {
@@ -430,8 +466,7 @@ impl Repository {
             }
         });
         let (names, sets) = (names.await, self.sets());
-        let whole =
-            sets.newest().is_some_and(quorate_core::backup::Set::is_whole) && sets.divergence().is_none();
+        let whole = sets.newest().is_some_and(Set::is_whole) && sets.divergence().is_none();
         let listed = sets.ids();
         for name in names.iter().map(|name| name.to_string_lossy()) {
             let arrives = self.arriving.lock().iter().any(|id| name.starts_with(&id.to_string()));

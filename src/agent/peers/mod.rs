@@ -124,7 +124,16 @@ pub struct Mesh {
 }
 
 /// The standby replicas of the local site, which keep copies of backups, by pod name.
-pub type Standbys = Arc<BTreeMap<String, Channel>>;
+pub type Standbys = Arc<BTreeMap<String, Standby>>;
+
+/// A standby replica.
+#[derive(Clone)]
+pub struct Standby {
+    /// The connection to it.
+    pub channel: Channel,
+    /// Its node; none if that is the node of this agent.
+    pub node: Option<String>,
+}
 
 /// The local observation of one federation, ready to be sent.
 struct PublishedView {

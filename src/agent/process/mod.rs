@@ -116,6 +116,15 @@ impl ProcessRuntime {
 }
 
 impl RuntimeState {
+    /// The file that stands for a Secret.
+    async fn secret(&self, name: &str) -> Result<String, Fault> {
+        let file =
+            self.site.state_dir.join("credentials").join(format!("{}.{name}", self.federation.namespace));
+        let unreadable = |why: String| Fault::new(format!("{} cannot be read: {why}", file.display()));
+        let bytes = tokio::fs::read(&file).await.map_err(|error| unreadable(error.to_string()))?;
+        text::decode(&bytes).map_err(|problem| unreadable(problem.to_string()))
+    }
+
     /// Takes note of the sites whose peer roots were written to the folder of a member.
     fn trusting(&self, sites: &[String]) {
         let sites = sites.iter().filter_map(|site| SiteName::new(site).ok()).collect();
@@ -214,11 +223,11 @@ impl Runtime for ProcessRuntime {
 
     async fn credentials(&self, _: &str, name: Option<&str>) -> Result<Option<Variables>, Fault> {
         let Some(name) = name else { return Ok(None) };
-        let RuntimeState { site, federation, .. } = self.shared.as_ref();
-        let file = site.state_dir.join("credentials").join(format!("{}.{name}.env", federation.namespace));
-        let unreadable = |why: String| Fault::new(format!("{} cannot be read: {why}", file.display()));
-        let bytes = tokio::fs::read(&file).await.map_err(|error| unreadable(error.to_string()))?;
-        Ok(Some(variables(&text::decode(&bytes).map_err(|problem| unreadable(problem.to_string()))?)))
+        Ok(Some(variables(&self.shared.secret(&format!("{name}.env")).await?)))
+    }
+
+    async fn identities(&self, name: &str) -> Result<String, Fault> {
+        self.shared.secret(&format!("{name}.key")).await
     }
 
     async fn supervise(&self, wanted: &Supervised) -> Result<(), Fault> {

@@ -2,8 +2,11 @@
 
 use std::str::FromStr;
 
+use bech32::Bech32;
+use bech32::primitives::decode::CheckedHrpstring;
+use quorate_core::federation::source::BootstrapSource;
 use quorate_core::federation::spec::{
-    AdoptSpec, BootstrapSpec, ClusterSpec, Override, RestoreSpec, Spec, SpecError,
+    AdoptSpec, BackupSpec, BootstrapSpec, ClusterSpec, Override, RestoreSpec, Spec, SpecError,
 };
 use quorate_core::id::{FederationKey, MemberId, ObjectName};
 use quorate_core::reason::Rule;
@@ -12,8 +15,8 @@ use super::{
     AdoptSection, BootstrapSection, Cluster, FederatedEtcd, FederatedEtcdSpec, OverrideSection,
     RestoreSection,
 };
-use crate::calendar;
 use crate::workload::Workloads;
+use crate::{calendar, moment};
 
 #[derive(Default)]
 struct Errors(Vec<SpecError>);
@@ -116,10 +119,11 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {
-            let BootstrapSection { skip_clusters, abandon } = section;
+            let BootstrapSection { skip_clusters, abandon, from } = section;
             BootstrapSpec {
                 skip_clusters: errors.list("spec.bootstrap.skipClusters", skip_clusters.as_ref()),
                 abandon: errors.list("spec.bootstrap.abandon", abandon.as_ref()),
+                from: from.as_deref().map(|from| source_of(from, &mut errors).into()),
             }
         }),
         adopt: adopt.as_ref().and_then(|section| adopt_of(section, &mut errors)),
@@ -131,8 +135,36 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         .iter_mut()
         .flat_map(|section| section.windows.iter_mut().flatten())
         .for_each(calendar::expand);
+    for (i, text) in backup.iter().flat_map(BackupSpec::recipients).enumerate() {
+        if let Err(message) = recipient(text) {
+            errors.add(format!("spec.backup.encryption.recipients[{i}]"), message);
+        }
+    }
     errors.0.extend(calendar::errors(spec.windows()));
     if errors.0.is_empty() { Ok(spec) } else { Err(errors.0) }
+}
+
+/// Checks a public key of age.
+///
+/// # Errors
+/// They never quote the text, which may be a private key.
+pub fn recipient(text: &str) -> Result<String, &'static str> {
+    match CheckedHrpstring::new::<Bech32>(text) {
+        Ok(key) if key.hrp().as_str() == "age" && key.byte_iter().count() == 32 => Ok(text.to_owned()),
+        _ if text.starts_with("AGE-SECRET-KEY") => {
+            Err("is a private key; `age-keygen -y FILE` prints the public one")
+        }
+        _ => Err("is no X25519 public key of age (62 characters, age1…), or has a typing error"),
+    }
+}
+
+/// With the time in UTC, so that all sites mean the same.
+fn source_of(from: &BootstrapSource, errors: &mut Errors) -> BootstrapSource {
+    let parsed = |at| moment::parse(at, None).map_err(|why| errors.add("spec.bootstrap.from.at", why)).ok();
+    BootstrapSource {
+        at: from.at.as_deref().and_then(parsed).map(|at| at.timestamp().to_string()),
+        ..from.clone()
+    }
 }
 
 /// A version of etcd without the `v` that its releases and images have.
@@ -167,10 +199,16 @@ fn adopt_of(section: &AdoptSection, errors: &mut Errors) -> Option<AdoptSpec> {
 }
 
 fn restore_of(section: &RestoreSection, errors: &mut Errors) -> Option<RestoreSpec> {
-    let RestoreSection { mode, confirm, lost_sites } = section;
+    let RestoreSection { mode, confirm, lost_sites, revision, revision_epoch } = section;
     let lost_sites = errors.list("spec.restore.lostSites", lost_sites.as_ref());
     let confirm = errors.parse("spec.restore.confirm", confirm)?;
-    Some(RestoreSpec { mode: *mode, confirm, lost_sites })
+    Some(RestoreSpec {
+        mode: *mode,
+        confirm,
+        lost_sites,
+        revision: *revision,
+        revision_epoch: *revision_epoch,
+    })
 }
 
 fn exception_of(section: &OverrideSection, errors: &mut Errors) -> Option<Override> {

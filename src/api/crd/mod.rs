@@ -16,6 +16,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 use kube::{CustomResource, CustomResourceExt as _};
+use quorate_core::federation::source::BootstrapSource;
 use quorate_core::federation::spec::{
     AdoptMode, BackupSpec, EtcdSettings, MaintenanceSpec, RestoreMode, Survive, UpdateSpec,
 };
@@ -24,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::workload::Workload;
 
-pub use convert::{from_cr, plain_version, spec_from_cr, workloads};
+pub use convert::{from_cr, plain_version, recipient, spec_from_cr, workloads};
 pub use snapshot::{EtcdSnapshot, EtcdSnapshotSpec, EtcdSnapshotStatus};
 pub use status::{ClientTlsStatus, FederatedEtcdStatus, Summary};
 
@@ -176,6 +177,10 @@ pub struct BootstrapSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 36)), extend("x-kubernetes-list-type" = "set"))]
     pub abandon: Option<Vec<String>>,
+    /// The backup to start with. Absent: etcd starts empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kubernetes-validations" = rules::source()))]
+    pub from: Option<Box<BootstrapSource>>,
 }
 
 /// An external etcd, which quorate did not create.
@@ -222,6 +227,14 @@ pub struct RestoreSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 63)), extend("x-kubernetes-list-type" = "set"))]
     pub lost_sites: Option<Vec<String>>,
+    /// Rolls back to this revision, even if etcd has quorum. The present state is backed up first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1), extend("format" = "int64"))]
+    pub revision: Option<u64>,
+    /// The epoch of that revision. Absent: the latest one that has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1), extend("format" = "int64"))]
+    pub revision_epoch: Option<u64>,
 }
 
 /// An exception by the operator: only I3, I13 and I17 can be overridden, for one operation.

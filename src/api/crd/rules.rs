@@ -76,6 +76,14 @@ pub(super) fn of_backup(section: &mut Schema) {
     attach(section, "previousCredentials", json!([secret]));
 }
 
+/// The backup with which a federation starts.
+pub(super) fn source() -> Value {
+    json!([
+        {"rule": "has(self.store) != has(self.federation)", "message": "name either a store or a federation"},
+        {"rule": "!has(self.at) || !has(self.revision)", "message": "name either a time or a revision"},
+    ])
+}
+
 /// Intervals between backups, and their maximum age.
 pub(super) fn intervals() -> Value {
     let age = "(has(self.maxAgeSeconds) ? self.maxAgeSeconds : 900)";

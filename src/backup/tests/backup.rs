@@ -25,6 +25,7 @@ use quorate_snapshot::inspect::inspect;
 use quorate_snapshot::manifest::Entry;
 use quorate_snapshot::mvcc;
 use quorate_snapshot::segment::Segment;
+use quorate_snapshot::timeline::Timeline;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -158,11 +159,17 @@ async fn etcd_changes_are_the_same_from_its_database_and_from_a_watch() {
         let identity = Identity::of(1, "test".into());
         let now = client.barrier().await.unwrap().cast_unsigned();
         let since = async |client: &EtcdClient, after, few| {
-            let (written, bytes) =
-                since_of(client, &identity, after, (Vec::new(), &mut Leases::default()), few)
-                    .await
-                    .unwrap()
-                    .unwrap();
+            let (written, bytes) = since_of(
+                client,
+                &identity,
+                after,
+                (Vec::new(), &mut Leases::default()),
+                Timeline::default(),
+                few,
+            )
+            .await
+            .unwrap()
+            .unwrap();
             let segment = Segment::open(bytes.as_slice()).unwrap();
             let sidecar = segment.sidecar().unwrap().unwrap();
             // The other leases may expire at any time.
@@ -171,7 +178,16 @@ async fn etcd_changes_are_the_same_from_its_database_and_from_a_watch() {
             (written.footer.content, written.footer.rows, written.footer.last, leases, sidecar.rev)
         };
         // What was compacted may be gone.
-        let compacted = match since_of(&client, &identity, 1, (Vec::new(), &mut Leases::default()), 0).await {
+        let compacted = match since_of(
+            &client,
+            &identity,
+            1,
+            (Vec::new(), &mut Leases::default()),
+            Timeline::default(),
+            0,
+        )
+        .await
+        {
             Err(Error::Gap { why, .. }) => why.rsplit(' ').next().unwrap().parse().unwrap(),
             _ => 1,
         };

@@ -21,6 +21,8 @@ mod install;
 mod member;
 mod members;
 mod mesh;
+mod own_folder;
+mod past;
 mod plan;
 mod recover;
 mod simulate;
@@ -29,6 +31,7 @@ mod snapshots;
 mod space;
 pub mod status;
 mod target;
+mod undo;
 mod upgrade;
 mod user;
 mod validate;
@@ -67,6 +70,7 @@ enum Sub {
     Space(space::Args),
     Certs(certs::Args),
     Snapshots(snapshots::Args),
+    Undo(undo::Args),
     Recover(recover::Args),
     Explain(explain::Args),
     Doctor(doctor::Args),
@@ -86,6 +90,8 @@ Examples:
     Crds(crds::Args),
     #[command(hide = true)]
     Install(install::Args),
+    #[command(hide = true)]
+    OwnFolder(own_folder::Args),
     #[command(hide = true)]
     Gateway(gateway::Args),
     #[command(hide = true)]
@@ -141,7 +147,8 @@ fn run(command: Sub) -> Outcome {
         Sub::Space(args) => engine()?.block_on(space::run(args)),
         Sub::Certs(args) => wait(certs::run(args)),
         Sub::Snapshots(args) => wait(snapshots::run(args)),
-        Sub::Recover(args) => wait(recover::run(args)),
+        Sub::Undo(args) => engine()?.block_on(undo::run(args)),
+        Sub::Recover(args) => engine()?.block_on(recover::run(args)),
         Sub::Doctor(args) => wait(doctor::run(args)),
         Sub::SupportBundle(args) => wait(bundle::run(args)),
         Sub::Explain(args) => explain::run(&args),
@@ -155,6 +162,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Demo(_) => demo::run(),
         Sub::Crds(args) => crds::run(&args),
         Sub::Install(args) => install::run(&args),
+        Sub::OwnFolder(args) => own_folder::run(&args),
         Sub::Completion(args) => Ok(completion::run(&args)),
         Sub::Version(args) => version::run(&args),
     }

@@ -1,6 +1,7 @@
-//! `quorate recover`: disaster recovery after permanent loss of quorum.
+//! `quorate recover`: disaster recovery after permanent loss of quorum, and the rollback to an earlier state.
 
 mod document;
+mod rollback;
 #[cfg(test)]
 mod tests;
 
@@ -11,43 +12,52 @@ use std::process::ExitCode;
 use quorate_core::backup::Earlier;
 use quorate_core::condition::Status;
 use quorate_core::federation::spec::{RestoreMode, RestoreSpec};
-use quorate_core::id::{SiteName, Uid};
+use quorate_core::id::{Confirmed, Epoch, SiteName, Uid};
 use quorate_core::recovery::loss::{Loss, Refusal, usable};
+use quorate_core::report::FederationReport;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
+use self::rollback::Rollback;
 use super::Outcome;
-use super::apply::{self, Done, Preview, Restore, WaitArgs};
+use super::apply::{self, Done, Restore, WaitArgs};
+use super::snapshot::when::When;
 use super::snapshots::time;
 use super::target::{Target, federation, full_name};
 use crate::failure::{Exit, Failure};
 use crate::output::table::wrap;
 use crate::output::{Plain, json, print};
 
-/// Disaster recovery after permanent loss of quorum. Shows the data loss first and asks for confirmation.
+/// Recover after permanent loss of quorum, or roll back to an earlier state. Shows the data loss first and asks for confirmation.
 ///
 /// It writes `spec.restore` into the FederatedEtcd of this site, or of every cluster that --context names. All sites need the same
 /// lines. Then the old members stop permanently, their data go to the archive, and one new member starts with the recovered data.
-/// Where a majority of the members still has its data, it refuses: start those members instead.
+/// Where a majority of the members still has its data, it refuses, unless --at, --revision or --epoch names an earlier state.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate recover etcd/main --dry-run                                         # show the data loss
   $ quorate recover etcd/main --context east --context west --context north     # in all of these Kubernetes clusters
   $ quorate recover etcd/main --yes --wait=false                                # on machines: at all sites but the last one
-  $ quorate recover etcd/main --lost-site north                                 # north is completely lost")]
+  $ quorate recover etcd/main --lost-site north                                 # north is completely lost
+  $ quorate recover etcd/main --at 8:00                                         # roll back, also with quorum")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
     /// The data to start with. Default: the most recent data of a surviving member or the newest backup, whichever is newer
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, conflicts_with = "When")]
     from: Option<Origin>,
     /// A site that is permanently lost, or that is unreachable and serves no clients; repeat it for several
     #[arg(long = "lost-site", value_name = "SITE")]
     lost_sites: Vec<SiteName>,
     /// The etcd whose backups are restored, if no site has a record. Default: the latest one of this name
-    #[arg(long)]
+    #[arg(long, conflicts_with = "When")]
     uid: Option<Uid>,
+    #[command(flatten)]
+    when: When,
+    /// Only print that state as JSON, for the same command outside the pod
+    #[arg(long, hide = true, requires = "When")]
+    describe: bool,
     /// Show the data loss only
     #[arg(long)]
     dry_run: bool,
@@ -92,23 +102,26 @@ pub(super) async fn run(args: Args) -> Outcome {
     let report = report.ok_or_else(|| {
         Failure::message(Exit::Bug, "the federation has just been removed from the agent: try again")
     })?;
-    let sites: Vec<_> = report
-        .view
-        .iter()
-        .flat_map(|view| &view.sites)
-        .filter_map(|site| usable(site, &args.lost_sites))
-        .collect();
-    let loss = Loss::of(
-        &report.status,
-        &sites.iter().collect::<Vec<_>>(),
-        &candidates(&report.status, &report.earlier, args.uid)?,
-        args.from.map(RestoreMode::from),
-    )
-    .map_err(|Refusal { text, hint }| Failure::message(Exit::Unsafe, text).hint(hint))?;
-    let restore = RestoreSpec {
-        mode: loss.mode,
-        confirm: loss.confirm,
-        lost_sites: (!args.lost_sites.is_empty()).then(|| args.lost_sites.clone()),
+    let (restore, description, mut value) = if args.when.flags().is_empty() {
+        after_disaster(&args, &report)?
+    } else {
+        let Some(uid) = status.uid else {
+            let failure =
+                Failure::message(Exit::Unsafe, format!("this site has no record of {}", full_name(status)));
+            return Err(failure.hint("spec.bootstrap.from starts a new etcd with the state of any time"));
+        };
+        let rollback = Rollback::find(client, status, &args.when).await?;
+        if args.describe {
+            print(&json::json(&rollback)?);
+            return Ok(ExitCode::SUCCESS);
+        }
+        let confirm = Confirmed { uid, epoch: status.epoch.max(Epoch(rollback.present_epoch)).next() };
+        let restore = RestoreSpec {
+            revision: Some(rollback.revision),
+            revision_epoch: Some(rollback.epoch),
+            ..args.restore(RestoreMode::Snapshot, confirm)
+        };
+        (restore, rollback.text(status, &args.when, client.pod().is_none()), json!({"rollback": rollback}))
     };
     let text = document::with(&report, &clients, &restore)?;
     let mut previews = apply::for_all(&clients, apply::previews(client, "the FederatedEtcd", &text).await?);
@@ -117,17 +130,20 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     if args.output == Plain::Table {
         let places = previews.iter().map(|preview| preview.places(args.dry_run)).collect::<String>();
-        print(&format!("{}\n{}{places}", describe(&loss, &full_name(status)), document::indented(&restore)));
+        print(&format!("{description}\n{}{places}", document::indented(&restore)));
     }
     let done = if args.dry_run {
         Done::default()
     } else {
         apply::put(client, &previews, args.yes, args.output, args.waiting).await?
     };
-    let value = || value(status, &loss, &previews, &done);
+    (value["federation"], value["mode"], value["confirm"]) =
+        (json!(full_name(status)), json!(restore.mode), json!(restore.confirm));
+    value["digest"] = json!(previews.first().map(|preview| preview.digest));
+    (value["written"], value["done"]) = (json!(done.written), json!(done.lines.is_some()));
     print(&match args.output {
-        Plain::Json => json::json(&value())?,
-        Plain::Yaml => json::yaml(&value())?,
+        Plain::Json => json::json(&value)?,
+        Plain::Yaml => json::yaml(&value)?,
         Plain::Table => done.text(),
     });
     Ok(ExitCode::SUCCESS)
@@ -170,13 +186,29 @@ fn candidates(status: &Status, earlier: &[Earlier], chosen: Option<Uid>) -> Resu
     Err(Failure::message(Exit::Unsafe, text).hint(hint))
 }
 
-fn value(status: &Status, loss: &Loss, previews: &[Preview], done: &Done) -> Value {
-    json!({
-        "federation": full_name(status), "mode": loss.mode, "confirm": loss.confirm,
+impl Args {
+    fn restore(&self, mode: RestoreMode, confirm: Confirmed) -> RestoreSpec {
+        let lost_sites = (!self.lost_sites.is_empty()).then(|| self.lost_sites.clone());
+        RestoreSpec { mode, confirm, lost_sites, revision: None, revision_epoch: None }
+    }
+}
+
+/// The restore of the most recent data, with the loss as text and as JSON.
+fn after_disaster(args: &Args, report: &FederationReport) -> Result<(RestoreSpec, String, Value), Failure> {
+    let sites = report.view.iter().flat_map(|view| &view.sites);
+    let sites: Vec<_> = sites.filter_map(|site| usable(site, &args.lost_sites)).collect();
+    let loss = Loss::of(
+        &report.status,
+        &sites.iter().collect::<Vec<_>>(),
+        &candidates(&report.status, &report.earlier, args.uid)?,
+        args.from.map(RestoreMode::from),
+    )
+    .map_err(|Refusal { text, hint }| Failure::message(Exit::Unsafe, text).hint(hint))?;
+    let value = json!({
         "savedRevision": loss.saved.map(|(revision, _)| revision), "seenRevision": loss.seen,
-        "lossRevisions": loss.revisions(), "lossSeconds": seconds(loss),
-        "digest": previews.first().map(|preview| preview.digest), "written": done.written, "done": done.lines.is_some(),
-    })
+        "lossRevisions": loss.revisions(), "lossSeconds": seconds(&loss),
+    });
+    Ok((args.restore(loss.mode, loss.confirm), describe(&loss, &full_name(&report.status)), value))
 }
 
 /// The age of the backup, s: everything written after it is lost.

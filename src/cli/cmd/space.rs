@@ -4,6 +4,8 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use clap::ValueEnum as _;
+use quorate_agent::backup::reader::Place;
+use quorate_backup::encryption::Identities;
 use quorate_core::condition::{MemberStatus, Status};
 use quorate_link::clock::Clock;
 use quorate_snapshot::usage::{Usage, usage};
@@ -11,6 +13,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Outcome;
+use super::past::Past;
+use super::snapshot::encryption::PrivateKeys;
 use super::snapshot::source::Source;
 use super::target::{Target, federation, full_name};
 use crate::client::Client;
@@ -94,9 +98,18 @@ pub(super) async fn run(args: Args) -> Outcome {
 
 /// The revision of the newest local backup, and its largest prefixes.
 async fn prefixes(client: &Client, status: &Status, depth: u8) -> Result<(u64, Vec<Usage>), Failure> {
-    let folder =
-        client.site().await?.state_dir.join("backups").join(format!("{}.{}", status.namespace, status.name));
-    let source = Source::newest(folder.display().to_string(), status.uid.map(|uid| uid.to_string()));
+    let source = if let Ok(past) = Past::open(client, status, &PrivateKeys::default()).await {
+        past.local
+    } else {
+        // An older agent has no keys.
+        let url = format!(
+            "{}/backups/{}.{}",
+            client.site().await?.state_dir.display(),
+            status.namespace,
+            status.name
+        );
+        Source::of(&Place { url, credentials: None }, status.uid, &Identities::default())
+    };
     let (file, built) = source.database(Bar::start("reading the newest backup")).await?;
     let mut all = usage(&file, depth.into()).map_err(|error| source.damaged(error))?;
     all.truncate(SHOWN);

@@ -1,6 +1,7 @@
 //! Output: tables, JSON and YAML, and a spinner while a command waits.
 
 pub mod json;
+pub mod keys;
 pub mod progress;
 pub mod table;
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Earlier, Survey};
+use super::{Earlier, Survey, staging};
 use crate::ballot::Situation;
 use crate::federation::spec::RestoreSpec;
 use crate::id::{FederationKey, SiteName, Uid};
@@ -42,7 +42,7 @@ pub(crate) fn surveyed(s: Situation<'_>, sites: &[SiteName]) -> Result<(), Reaso
     Ok(())
 }
 
-/// Whether what these sites have found permits an empty etcd.
+/// Whether what these sites have found permits a new etcd, an empty one or that of `spec.bootstrap.from`.
 pub(crate) fn permits_empty(s: Situation<'_>, sites: &[SiteName]) -> Result<(), Reason> {
     if s.spec.adopt.is_some() || s.spec.restore.is_some() {
         return Ok(());
@@ -53,8 +53,22 @@ pub(crate) fn permits_empty(s: Situation<'_>, sites: &[SiteName]) -> Result<(), 
             other.uid == earlier.uid && other.deleted_at.is_some() && other.reach() >= earlier.reach()
         })
     };
+    let source = staging::initial(s)?.map(|(_, data)| data);
+    let chosen = s.spec.bootstrap_source().is_some_and(|from| from.at.is_some() || from.revision.is_some());
+    let is_source = |earlier: &Earlier| source.is_some_and(|data| data.uid == Some(earlier.uid));
+    // Those lines may have been in the file for years: they excuse the source and its predecessors, and nothing later.
+    let continued = |earlier: &Earlier| {
+        if is_source(earlier) {
+            chosen || source.is_some_and(|data| data.reach >= earlier.reach())
+        } else {
+            found(s).any(|(_, other)| is_source(other) && other.saved_at > earlier.saved_at)
+        }
+    };
     let blocks = |(site, earlier): &(&SiteName, &Earlier)| {
-        sites.contains(site) && !deleted(earlier) && !s.spec.abandoned().contains(&earlier.uid)
+        sites.contains(site)
+            && !deleted(earlier)
+            && !continued(earlier)
+            && !s.spec.abandoned().contains(&earlier.uid)
     };
     let Some((site, earlier)) = found(s)
         .filter(blocks)
@@ -68,7 +82,7 @@ pub(crate) fn permits_empty(s: Situation<'_>, sites: &[SiteName]) -> Result<(), 
             "Their name is not stored, so they may belong to another federation. If they are this one's, run `quorate recover --uid {uid}`"
         )
     } else {
-        "They have this name. To continue that etcd, mount its disks or run `quorate recover`".to_owned()
+        "They have this name. To continue that etcd, mount its disks, run `quorate recover`, or name these backups in spec.bootstrap.from".to_owned()
     };
     let text = format!(
         "uid {uid}, up to revision {revision}, in {place}. {how}; to start empty, add {uid} to spec.bootstrap.abandon"

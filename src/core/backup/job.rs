@@ -1,11 +1,12 @@
 //! What the controller assigns to the backups of its site.
 
-use super::{Schedule, Wanted};
+use super::staging::Stage;
+use super::{Schedule, Set, Wanted};
 use crate::federation::spec::BackupSpec;
 use crate::id::{Digest, Epoch, Index, MemberId, Revision, SiteName, Slot, Term, Uid};
 
 /// How many sites have to hold a backup: the one that makes it, and two others. All sites get copies.
-pub(super) const SITES: usize = 3;
+pub const SITES: usize = 3;
 
 /// Whether the standby replicas of the local site keep copies too: only where two other sites cannot.
 pub const fn needs_standbys(other_sites: usize) -> bool {
@@ -48,6 +49,11 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Whether a set is not copied, because it is readable and an encrypted one is about to replace it.
+    pub fn withholds(&self, set: &Set) -> bool {
+        matches!(self.role, Role::Save(_)) && set.head.keys.is_none() && !self.spec.recipients().is_empty()
+    }
+
     /// The intervals.
     pub fn schedule(&self) -> Schedule {
         Schedule::of(Some(&self.spec))
@@ -97,4 +103,6 @@ pub struct BackupJob {
     pub rejected: bool,
     /// The reachable sites that report less than this one holds, or another set.
     pub lacking: Vec<SiteName>,
+    /// The data to prepare for a seed.
+    pub stage: Option<Box<Stage>>,
 }

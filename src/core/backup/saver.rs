@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::history::{self, Evidence, Verdict};
-use super::{Auth, BackupJob, BackupState, Leader, Set, Sets, Work};
+use super::{Auth, BackupJob, BackupState, Leader, Set, Sets, Work, fingerprint};
 use crate::federation::view::REACHABLE_MS;
 use crate::id::{Epoch, FileId, Index, Revision, SiteName};
 
@@ -128,6 +128,8 @@ pub(super) struct Saver {
     saved: Option<Index>,
     /// This set cannot be continued.
     closed: Option<FileId>,
+    /// This set lacks a change of users and roles. It gets the keys until its successor is made, but serves no request.
+    outdated: Option<FileId>,
     /// The local clock when changes began to wait, and how long they had waited for another site or agent by then.
     waiting: Option<(u64, u64)>,
     /// The current set, and the last verified one: each has everything that was written before the local clock.
@@ -198,9 +200,14 @@ impl BackupState {
         }
         let (set, schedule) = (sets.current(epoch), job.assignment.schedule());
         let proves = set.is_some_and(|set| saver.proven != Some((leader.run, set.last().id)));
+        let outdated = set.is_some_and(|set| saver.outdated == Some(set.head.set));
         let requested = !saver.serves(job.wanted.request);
         let continued = set.filter(|set| {
-            set.is_whole() && saver.closed != Some(set.head.set) && job.elsewhere <= set.last().last
+            set.is_whole()
+                && saver.closed != Some(set.head.set)
+                && (!outdated || saver.making_full)
+                && job.elsewhere <= set.last().last
+                && set.head.keys == fingerprint(job.assignment.spec.recipients())
         });
         let wanted = set.and_then(|set| job.wanted.left(epoch, set.head.file.last, set.last().last));
         let full = continued.is_none_or(|set| {
@@ -214,7 +221,7 @@ impl BackupState {
             _ if sets.diverged.is_some_and(|(of, _)| of == epoch) => proves,
             _ if full => true,
             None => false,
-            Some(_) if proves || requested => true,
+            Some(_) if proves || (requested && !outdated) => true,
             Some(set) if saver.saved >= Some(leader.applied) && leader.revision <= set.last().last => {
                 saver.complete(set, now.ms);
                 false
@@ -271,9 +278,10 @@ impl BackupState {
                 .auth
                 .map_or_else(|| saver.saved >= Some(reading.applied), |auth| auth == set.head.auth);
             if !same {
-                saver.closed = Some(set.head.set);
+                (saver.outdated, saver.saved) = (Some(set.head.set), None);
             }
-            if !round.full && saver.closed != Some(set.head.set) {
+            let usable = saver.making_full || saver.outdated != Some(set.head.set);
+            if !round.full && saver.closed != Some(set.head.set) && usable {
                 return Plan::Save((revision > set.last().last).then_some(Work::Changes));
             }
         }
@@ -297,6 +305,12 @@ impl BackupState {
             Outcome::Void => {}
             Outcome::Gone if full => failures.pause.begin(now_ms),
             Outcome::Gone => saver.closed = round.set().map(|set| set.head.set),
+            Outcome::Saved { file, .. }
+                if !full && round.set().is_some_and(|set| saver.outdated == Some(set.head.set)) =>
+            {
+                saver.proven = file.map(|file| (round.leader.run, file)).or(saver.proven);
+                saver.waiting = Some((round.begun_ms, 0));
+            }
             Outcome::Saved { file, reading, applied, own_entries } => {
                 saver.changes = Failures::default();
                 if full {

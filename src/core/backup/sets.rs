@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::controller::DataHash;
 use crate::federation::member::Mark;
-use crate::id::{ClusterId, Epoch, FileId, MemberId, Revision};
+use crate::id::{ClusterId, Digest, Epoch, FileId, MemberId, Revision};
 
 /// The state of etcd's users and roles. Enabling authentication does not raise the revision.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -76,6 +76,13 @@ pub struct Listed {
     pub hash: Option<(Revision, DataHash)>,
     /// The member that was backed up, and how far its log was durable then.
     pub served: Option<(MemberId, Mark)>,
+    /// The [`fingerprint`] of the keys for which it is encrypted.
+    pub keys: Option<Digest>,
+}
+
+/// Identifies a list of public keys; none for an empty one.
+pub fn fingerprint(recipients: &[String]) -> Option<Digest> {
+    (!recipients.is_empty()).then(|| Digest::of(recipients.concat().as_bytes()))
 }
 
 /// A full snapshot with its incremental backups.

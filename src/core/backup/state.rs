@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::saver::Saver;
-use super::{Copies, Moving, Set, Sets, Survey, Wanted, Work, history};
+use super::{Copies, MissingKey, Moving, Set, Sets, Staged, Survey, Wanted, Work, history};
 use crate::id::{Epoch, FileId, Revision, SiteName, Uid};
 use crate::reason::{Code, Reason};
 
@@ -27,8 +27,8 @@ pub struct BackupState {
     audited: u64,
     /// What blocks the copies, by the site, pod or URL that it affects.
     problems: BTreeMap<String, Reason>,
-    /// The pods of the standby replicas that hold the newest set too.
-    pub standbys: BTreeSet<String>,
+    /// The pods of the standby replicas that hold the newest set too, each with its node unless that is the local one.
+    pub standbys: BTreeMap<String, Option<String>>,
     /// The copy from a previous store.
     pub moving: Option<Moving>,
     /// The last restore for which all copies were put together.
@@ -37,6 +37,10 @@ pub struct BackupState {
     pub survey: Option<Survey>,
     /// The backups are labelled as those of a deleted federation, as far as that was possible.
     pub labelled: bool,
+    /// The data that are prepared for a seed.
+    pub staged: Option<Box<Staged>>,
+    /// A private key that is missing here.
+    pub missing_key: Option<Box<MissingKey>>,
 }
 
 impl BackupState {
@@ -53,11 +57,13 @@ impl BackupState {
             listed_ms: None,
             audited: 0,
             problems: BTreeMap::new(),
-            standbys: BTreeSet::new(),
+            standbys: BTreeMap::new(),
             moving: None,
             gathered: Epoch(0),
             survey: None,
             labelled: false,
+            staged: None,
+            missing_key: None,
         }
     }
 
@@ -69,8 +75,13 @@ impl BackupState {
     /// Begins an assignment. Whatever the last one has found out about etcd and about other places is void.
     pub fn assign(&mut self, uid: Option<Uid>) {
         if self.uid != uid {
-            // The survey is about the name.
-            *self = Self { uid, survey: self.survey.take(), ..Self::new(self.site.clone()) };
+            // The survey is about the name, and staged data are about a spec.
+            *self = Self {
+                uid,
+                survey: self.survey.take(),
+                staged: self.staged.take(),
+                ..Self::new(self.site.clone())
+            };
         }
         (self.saver, self.moving, self.labelled) = (Saver::default(), None, false);
         self.problems.clear();
@@ -180,6 +191,7 @@ impl BackupState {
         let failed =
             |(id, _): &&(FileId, String)| best.is_some_and(|set| set.head.set == *id && !set.verified);
         let rejected = self.rejected.as_ref().filter(failed).map(|(_, why)| why);
+        let nodes = self.standbys.values().flatten().collect::<BTreeSet<_>>().len();
         let copies = Copies {
             uid: self.uid,
             standbys: self.standbys.len().try_into().unwrap_or(u8::MAX),
@@ -191,6 +203,9 @@ impl BackupState {
             covers: self.saver.served,
             served: newest.and_then(|set| set.head.served),
             gathered: self.gathered,
+            staged: self.staged.clone(),
+            missing_key: self.missing_key.clone(),
+            nodes: (nodes < self.standbys.len()).then(|| u8::try_from(nodes + 1).unwrap_or(u8::MAX)),
             survey: self.survey.clone().map(Box::new),
             ..best.map(summary).unwrap_or_default()
         };

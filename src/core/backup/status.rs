@@ -188,7 +188,30 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
     let names = holders.iter().map(|(site, copies)| match 1 + u32::from(copies.standbys) {
         1 if view.sites.len() == 1 => format!("{site} alone, on one volume"),
         1 => site.to_string(),
-        volumes => format!("{site} on {volumes} volumes"),
+        volumes => match copies.nodes {
+            None => format!("{site} on {volumes} volumes"),
+            Some(1) => format!("{site} on {volumes} volumes, all on one node"),
+            Some(nodes) => format!("{site} on {volumes} volumes, but only {nodes} nodes"),
+        },
     });
-    Ok(format!("backups lie at {}", names.collect::<Vec<_>>().join(", ")))
+    Ok(format!("backups lie at {}{}", names.collect::<Vec<_>>().join(", "), keys(&holders)?))
+}
+
+/// Names the sites that lack a private key. One site with the key is enough for a restore.
+fn keys(holders: &[(&SiteName, &Copies)]) -> Result<String, Reason> {
+    let lacking: Vec<_> =
+        holders.iter().filter_map(|(site, copies)| Some((*site, copies.missing_key.as_ref()?))).collect();
+    if let Some((site, key)) = lacking.first()
+        && lacking.iter().filter(|(_, key)| key.newest && key.expected).count() == holders.len()
+    {
+        return Err(Reason::new(Code::BackupKeyMissing).site(site).detail(key.text.clone()));
+    }
+    let notes = lacking.iter().map(|(site, key)| {
+        format!(
+            "; {site} cannot read {} without the private key of {}",
+            if key.newest { "them" } else { "older ones" },
+            key.text
+        )
+    });
+    Ok(notes.collect::<Vec<_>>().concat())
 }

@@ -36,6 +36,7 @@ fn listed(id: u128, set: u128, first: i64, last: i64) -> Listed {
         auth: Auth::default(),
         hash: None,
         served: None,
+        keys: None,
     }
 }
 
@@ -186,6 +187,24 @@ fn changed_users_need_a_full_snapshot_although_the_revision_stays() {
     (site.auth.revision, site.job.wanted.request) = (5, 1);
     assert_eq!(site.after(1), FULL);
     assert_eq!(site.local.copies().covers, Some((1, Revision(9))));
+}
+
+#[test]
+fn keys_are_saved_during_the_full_snapshot_for_new_users_and_serve_no_request() {
+    let mut site = Site::with(three_files(), 9);
+    assert_eq!(site.after(0), NOTHING);
+    (site.auth.revision, site.job.wanted.request) = (5, 1);
+    let round = site.local.round(&site.job, site.now).unwrap();
+    let evidence = Evidence { cluster: CLUSTER, revision: Revision(9), hash: None, last_changes: None };
+    let reading = Reading { applied: Index(20), auth: Some(site.auth), evidence };
+    assert_eq!(Some(site.local.plan(&round, &reading, site.now.ms)), FULL);
+    for _ in 0..2 {
+        site.write(1);
+        assert_eq!([site.after(1), site.after(59)], [None, CHANGES]);
+    }
+    assert_eq!(site.local.copies().covers, None);
+    site.local.finish(&round, Some(Work::Full), Outcome::Failed("no room".to_owned()), site.now.ms);
+    assert_eq!((site.after(10), site.local.copies().covers), (FULL, Some((1, Revision(11)))));
 }
 
 #[test]

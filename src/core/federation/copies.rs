@@ -69,6 +69,46 @@ pub struct Copies {
     /// The backups of this name, while a bootstrap or a restore may be needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survey: Option<Box<Survey>>,
+    /// The data that it has prepared for a seed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staged: Option<Box<Staged>>,
+    /// A private key that it lacks for some of its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_key: Option<Box<MissingKey>>,
+    /// On how many nodes its volumes with copies are, if some share one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<u8>,
+}
+
+/// The result of a site's attempt to prepare the data that a spec names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Staged {
+    /// The spec.
+    pub spec: Digest,
+    /// The data, or why they cannot be had.
+    pub result: Result<StagedData, SmolStr>,
+}
+
+/// Verified data for a seed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StagedData {
+    /// The federation that they come from, if quorate has made the backup.
+    pub uid: Option<Uid>,
+    /// Their epoch there, and their revision.
+    pub reach: (Epoch, Revision),
+    /// Their revision, time and place, for people.
+    pub text: SmolStr,
+}
+
+/// A private key that a site lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingKey {
+    /// Its public key, and what is wrong with the Secret.
+    pub text: SmolStr,
+    /// The newest backup needs it.
+    pub newest: bool,
+    /// The spec names private keys. Otherwise the operator keeps them elsewhere.
+    pub expected: bool,
 }
 
 impl Copies {

@@ -48,6 +48,7 @@ pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
     overrides(spec, &mut errors);
     adopt(spec, &mut errors);
     backup(spec, &mut errors);
+    super::source::check(spec, &mut errors);
     let shares = shares(spec, &mut errors);
     if !errors.is_empty() {
         return Err(errors);
@@ -172,6 +173,8 @@ fn backup(spec: &Spec, errors: &mut Vec<SpecError>) {
         max_age_seconds,
         full_interval_seconds,
         changes_interval_seconds,
+        keep_changes_hours: _,
+        encryption: _,
     } = backup;
     for (field, store) in [("store", store), ("previousStore", previous_store)] {
         if let Some(store) = store.as_ref().filter(|store| !STORES.iter().any(|form| store.starts_with(form)))

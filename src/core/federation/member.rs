@@ -213,6 +213,8 @@ pub struct Grant {
 pub enum Origin {
     /// A backup, at a location that the supervisor can reach.
     Backup(String),
+    /// The same with the revisions and the history that it has, which is safe only for a new federation.
+    Exact(String),
     /// The data of an earlier member, in this folder of the archive.
     Left(SmolStr),
 }

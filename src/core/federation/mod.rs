@@ -12,6 +12,7 @@ pub mod member;
 pub mod observed;
 pub mod quantity;
 pub mod seating;
+pub mod source;
 pub mod spec;
 pub mod status;
 pub mod track;

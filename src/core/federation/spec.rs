@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::federation::layout::{self, Layout};
+use crate::federation::source::{BootstrapSource, EncryptionSpec};
 use crate::id::{ClusterId, Confirmed, Digest, FederationKey, MemberId, SiteName, Uid, ZoneName};
 use crate::reason::Rule;
 
@@ -251,6 +252,9 @@ pub struct BootstrapSpec {
     /// Earlier federations of this name whose backups do not keep an empty etcd from being bootstrapped (rule I20).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abandon: Option<Vec<Uid>>,
+    /// The backup to start with. Default: etcd starts empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Box<BootstrapSource>>,
 }
 
 /// An existing etcd cluster that quorate did not create and that it adopts (docs/how-to/adopt.md).
@@ -324,6 +328,14 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10), extend("format" = "int32"))]
     pub changes_interval_seconds: Option<u32>,
+    /// Hours for which every change is kept, so that any second can be restored. The clusters keep less if their room
+    /// is used up. Absent: 24.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int32"))]
+    pub keep_changes_hours: Option<u32>,
+    /// Encrypts the backups in the clusters and in the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Box<EncryptionSpec>>,
 }
 
 impl BackupSpec {
@@ -333,6 +345,18 @@ impl BackupSpec {
     pub const FULL_S: u32 = 12 * 3_600;
     /// Default of `changesIntervalSeconds`: if only one site survives, at most the writes of this time are lost.
     pub const CHANGES_S: u32 = 60;
+    /// Default of `keepChangesHours`.
+    pub const KEEP_CHANGES_H: u32 = 24;
+
+    /// The public keys for new files; none if they are not encrypted.
+    pub fn recipients(&self) -> &[String] {
+        self.encryption.as_ref().and_then(|encryption| encryption.recipients.as_deref()).unwrap_or_default()
+    }
+
+    /// The name of the private keys.
+    pub fn identity_secret(&self) -> Option<&str> {
+        self.encryption.as_ref()?.identity_secret.as_deref()
+    }
 }
 
 /// The URL schemes that [`BackupSpec::store`] accepts.
@@ -349,6 +373,19 @@ pub struct RestoreSpec {
     /// Sites that are permanently lost, or unreachable and serve nothing. They do not vote, and join if they return.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_sites: Option<Vec<SiteName>>,
+    /// Rolls back to this revision, even if etcd has quorum. The present state is backed up first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// The epoch of that revision. Absent: the latest one that has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision_epoch: Option<u64>,
+}
+
+impl RestoreSpec {
+    /// Whether the newest backup is restored.
+    pub fn takes_newest(&self) -> bool {
+        self.mode == RestoreMode::Snapshot && self.revision.is_none()
+    }
 }
 
 /// The initial data of a restored federation.

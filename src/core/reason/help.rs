@@ -136,6 +136,8 @@ impl Code {
             }
             Self::BackupUnverified => "that copy does not count, and older backups are not pruned",
             Self::BackupDiverged => "etcd keeps serving; its backups are neither continued nor pruned",
+            Self::BackupKeyMissing => "backups go on, and are checked by their checksums",
+            Self::SourceUnusable => "no member is stopped or started, and each site tries again",
             Self::BackupAuditing => "the step follows when the files have been checked",
             Self::BackupsExist => {
                 "no etcd is started, and the backups stay; a disk that is mounted is noticed"
@@ -374,6 +376,7 @@ impl Code {
             | Self::BackupNotCopied
             | Self::BackupDamaged
             | Self::BackupUnverified
+            | Self::BackupKeyMissing
             | Self::BackupDiverged
             | Self::BackupAuditing
             | Self::Starting
@@ -463,6 +466,7 @@ impl Code {
             | Self::AdoptUnfinished
             | Self::BackupsExist
             | Self::RestoreUsed
+            | Self::SourceUnusable
             | Self::StoreUnreadable
             | Self::Retired => Topic::Spec,
             Self::IntentUnresolved

@@ -50,7 +50,7 @@ impl Loss {
         if status.conditions.iter().any(quorate) && !diverged {
             return refused(
                 format!("not recovered: {name} has quorum"),
-                "`quorate plan` shows what blocks it",
+                "--at or --revision rolls it back, and `quorate undo` brings back single keys",
             );
         }
         let newest = earlier.iter().max_by_key(|found| (found.deleted_at.is_none(), found.saved_at));

@@ -12,8 +12,8 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use quorate_agent::fault::Fault;
-use quorate_agent::local_backups::LocalBackups;
-use quorate_agent::local_backups::pack::{Initial, fetched, packed};
+use quorate_agent::local_backups::pack::packed;
+use quorate_core::backup::staging;
 use quorate_core::federation::member::{Grant, GrantKind, Origin};
 use quorate_core::id::{FederationKey, Slot};
 use quorate_core::reason::{Code, Reason};
@@ -40,10 +40,10 @@ type Restored = Arc<(Grant, Option<String>)>;
 pub(super) struct Restoring(Box<Grant>, future::Shared<BoxFuture<'static, Result<Restored, Fault>>>);
 
 impl RuntimeState {
-    /// The backup with which a seed starts that would start empty otherwise.
-    pub(super) async fn initial(&self, grant: &Grant) -> Result<Option<Initial>, Fault> {
+    /// Refuses to start a new etcd where the owner of the object knows of other data.
+    pub(super) async fn permit_seed(&self, grant: &Grant) -> Result<(), Fault> {
         if grant.kind != GrantKind::Seed || grant.restore.is_some() {
-            return Ok(None);
+            return Ok(());
         }
         let described = self.member_objects.described(&self.federation).await?;
         if !described.valid() {
@@ -53,18 +53,16 @@ impl RuntimeState {
             let text = "this etcd has had data; to start from its bucket, delete the FederatedEtcd and keep the Etcd";
             return Err(Fault::new(text));
         }
-        let initial = described.initial.as_deref().map(serde_json::from_str).transpose();
-        initial.map_err(|error| Fault::new(format!("the annotation {} is invalid: {error}", names::INITIAL)))
+        let awaited = |_| {
+            Err(Fault::new(format!("{} names a backup, and spec.bootstrap.from does not", names::INITIAL)))
+        };
+        described.initial.as_ref().map_or(Ok(()), awaited)
     }
 
     /// Starts the restore for a grant, unless that is done, and sends the grant if it ends within a while.
-    pub(super) async fn grant_restored(
-        self: &Arc<Self>,
-        grant: &Grant,
-        initial: Option<Initial>,
-    ) -> Result<(), Fault> {
+    pub(super) async fn grant_restored(self: &Arc<Self>, grant: &Grant) -> Result<(), Fault> {
         let begin = || {
-            let task = self.site.shutdown.spawn_until(Arc::clone(self).restore(grant.clone(), initial));
+            let task = self.site.shutdown.spawn_until(Arc::clone(self).restore(grant.clone()));
             let stopped = || Err(Fault::new("the agent is stopping"));
             let result =
                 AbortOnDropHandle::new(task).map(move |done| done.ok().flatten().unwrap_or_else(stopped));
@@ -98,20 +96,16 @@ impl RuntimeState {
         self.restoring.lock().take_if(|Restoring(grant, _)| grant.slot == *slot);
     }
 
-    async fn restore(self: Arc<Self>, mut grant: Grant, initial: Option<Initial>) -> Result<Restored, Fault> {
+    async fn restore(self: Arc<Self>, mut grant: Grant) -> Result<Restored, Fault> {
         let (federation, slot) = (&self.federation, self.slot_name(&grant.slot));
         let program = &self.site.executable;
-        let file = match (&grant.restore, initial) {
-            (Some(Origin::Backup(place)), _) => Some(packed(program, Path::new(place), grant.uid).await?),
-            (None, Some(initial)) => {
-                let place = LocalBackups::of(&self.site.config, federation, program.clone()).path();
-                let credentials = self.own_credentials(&initial.store).await?;
-                Some(fetched(program, Path::new(&place), &initial, &credentials).await?)
-            }
-            _ => None,
-        };
-        if let Some(file) = file {
-            grant.restore = Some(Origin::Backup(self.supervisors.send_backup(&grant.slot, file).await?));
+        if let Some(Origin::Backup(place) | Origin::Exact(place)) = &mut grant.restore {
+            let file = if place.ends_with(staging::FILE) {
+                tokio::fs::File::open(&place).await.map_err(|error| Fault::from_error(&error))?
+            } else {
+                packed(program, Path::new(place), grant.uid).await?
+            };
+            *place = self.supervisors.send_backup(&grant.slot, file).await?;
         }
         let pod = self.member_objects.pod(federation, &slot).await?;
         let pod = pod.ok_or_else(|| Fault::new(format!("{slot} has no pod")))?;

@@ -7,6 +7,7 @@ use quorate_agent::adapters::Variables;
 use quorate_agent::backup::access::{self, Policy};
 use quorate_agent::fault::Fault;
 use quorate_agent::http::snapshots::StoreAccess;
+use quorate_api::text;
 use quorate_link::clock::Clock;
 use quorate_link::pki::digests;
 
@@ -56,12 +57,12 @@ impl RuntimeState {
         Ok(Some((url, credentials)))
     }
 
-    /// The federation's own credentials, for a store with the backups of another etcd.
-    pub(super) async fn own_credentials(&self, url: &str) -> Result<Variables, Fault> {
-        let backup = self.member_objects.described(&self.federation).await?.backup.unwrap_or_default();
-        let credentials = self.credentials(url, backup.credentials.as_deref()).await?;
-        let why = "initial data are read only from a bucket, with spec.backup.credentials";
-        let own = credentials.filter(|own| !access::is_shared(url, Some(own)));
-        own.ok_or_else(|| access::forbidden(&self.site.config.site, url, why))
+    /// All files of a Secret, one after the other.
+    pub(super) async fn text_of(&self, name: &str) -> Result<String, Fault> {
+        let files = self.variables(name).await?.into_iter().map(|(_, file)| text::decode(&file.into_vec()));
+        let texts: Vec<_> = files
+            .collect::<Result<_, _>>()
+            .map_err(|problem| Fault::new(format!("Secret {name}: {problem}")))?;
+        Ok(texts.join("\n"))
     }
 }

@@ -11,12 +11,13 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 use quorate_agent::fault::Fault;
 use quorate_agent::host::Site;
+use quorate_agent::peers::Standby;
 use quorate_api::config::{Kubernetes, SiteConfig};
 use quorate_link::causes::chain;
 use quorate_link::identity::Identity;
 use quorate_link::repeats::Failing;
 use quorate_link::shutdown::Shutdown;
-use quorate_link::transport::{Channel, dial};
+use quorate_link::transport::dial;
 
 use crate::site;
 
@@ -63,7 +64,13 @@ pub(crate) async fn follow(client: Client, section: Kubernetes, site: Site) {
         match pods.list(&agents).await {
             Ok(list) => {
                 let (set, here) = (section.service.as_str(), site.config.address);
-                let found: BTreeMap<_, _> = list.iter().filter_map(|pod| other(pod, set, here)).collect();
+                let node = |pod: &Pod| pod.spec.as_ref()?.node_name.clone();
+                let own = list.iter().find(|pod| address(pod) == Some(here)).and_then(node);
+                let placed = |pod| {
+                    let (name, address) = other(pod, set, here)?;
+                    Some((name, (address, node(pod).filter(|node| Some(node) != own.as_ref()))))
+                };
+                let found: BTreeMap<_, _> = list.iter().filter_map(placed).collect();
                 if found != known {
                     site.mesh.set_standbys(Arc::new(
                         found.iter().filter_map(|found| channel_to(&site, found)).collect(),
@@ -77,24 +84,31 @@ pub(crate) async fn follow(client: Client, section: Kubernetes, site: Site) {
     }
 }
 
+fn address(pod: &Pod) -> Option<IpAddr> {
+    pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
+}
+
 /// The name and the address of an agent of the same `StatefulSet` that is not this one.
 fn other(pod: &Pod, set: &str, here: IpAddr) -> Option<(String, IpAddr)> {
     let name = pod.name_any();
     let ordinal = name.strip_prefix(set)?.strip_prefix('-')?;
-    let address: IpAddr = pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
+    let address = address(pod)?;
     let leaves = pod.metadata.deletion_timestamp.is_some();
     (ordinal.parse::<u32>().is_ok() && address != here && !leaves).then_some((name, address))
 }
 
 /// Each replica listens on the same port, and has a certificate of the same site.
-fn channel_to(site: &Site, (pod, address): (&String, &IpAddr)) -> Option<(String, Channel)> {
+fn channel_to(
+    site: &Site,
+    (pod, (address, node)): (&String, &(IpAddr, Option<String>)),
+) -> Option<(String, Standby)> {
     let address = SocketAddr::new(*address, site.config.ports.agent).to_string();
     let identity = Identity::agent(site.config.site.to_string());
     let channel = dial::connect(&address, &site.tls, identity);
     channel
         .inspect_err(|error| tracing::warn!(pod, error = chain(error), "cannot connect"))
         .ok()
-        .map(|channel| (pod.clone(), channel))
+        .map(|channel| (pod.clone(), Standby { channel, node: node.clone() }))
 }
 
 #[cfg(test)]

@@ -221,6 +221,10 @@ impl EtcdClient {
         self.as_it_is
     }
 
+    pub(super) fn keys(&self) -> KvClient {
+        self.services.kv.clone()
+    }
+
     pub(super) fn users(&self) -> AuthClient {
         self.services.auth.clone()
     }

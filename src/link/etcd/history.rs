@@ -1,5 +1,6 @@
 //! Reads what a backup needs in addition to the database: every change after a revision, and the leases.
 
+use etcd_client::proto::PbKeyValue;
 use etcd_client::{EventType, WatchOptions, WatchStream};
 use futures::future;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -33,6 +34,13 @@ pub struct Event {
     pub lease: i64,
     /// It was deleted.
     pub deleted: bool,
+}
+
+impl Event {
+    pub(super) fn of(kv: PbKeyValue, deleted: bool) -> Self {
+        let PbKeyValue { key, value, create_revision, mod_revision, version, lease } = kv;
+        Self { key, value, create_revision, mod_revision, version, lease, deleted }
+    }
 }
 
 /// A message of a watch.
@@ -70,18 +78,11 @@ impl Changes {
                 return Ok(WatchMessage::Ended(answer.cancel_reason().to_owned()));
             }
             let last = !answer.0.fragment;
-            let events = answer.0.events.into_iter().filter_map(|event| {
-                let kv = event.kv?;
-                Some(Event {
-                    key: kv.key,
-                    value: kv.value,
-                    create_revision: kv.create_revision,
-                    mod_revision: kv.mod_revision,
-                    version: kv.version,
-                    lease: kv.lease,
-                    deleted: event.r#type == EventType::Delete as i32,
-                })
-            });
+            let events = answer
+                .0
+                .events
+                .into_iter()
+                .filter_map(|event| Some(Event::of(event.kv?, event.r#type == EventType::Delete as i32)));
             let events: Vec<_> = events.collect();
             if !events.is_empty() {
                 return Ok(WatchMessage::Events { events, last });

@@ -10,6 +10,7 @@ pub mod database;
 pub mod error;
 pub mod flags;
 pub mod history;
+pub mod keys;
 pub mod peer_port;
 pub mod program;
 pub mod remembered;

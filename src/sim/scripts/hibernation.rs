@@ -3,7 +3,7 @@
 use super::*;
 
 /// Three voters with backups, and a client that writes.
-fn saving() -> Play {
+pub(super) fn saving() -> Play {
     let mut play = Play::of(&THREE);
     (play.0.options.backups, play.0.setup.hibernate) = (true, Some(false));
     for name in THREE {

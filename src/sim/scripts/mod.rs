@@ -10,6 +10,7 @@ mod maintenance;
 mod peers;
 mod records;
 mod restarts;
+mod rollback;
 mod rotation;
 mod upgrades;
 mod ways_out;

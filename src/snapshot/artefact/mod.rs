@@ -157,6 +157,11 @@ impl Artefact {
         }
     }
 
+    /// See [`Source::release`].
+    pub fn release(&self) {
+        self.bytes.release();
+    }
+
     /// What was backed up in addition to the keyspace.
     pub fn sidecar(&self) -> Result<Option<Sidecar>, Error> {
         self.segment().map_or(Ok(None), Segment::sidecar)

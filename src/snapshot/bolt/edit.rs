@@ -51,9 +51,14 @@ impl<'a> Edit<BufWriter<OffsetWriter<'a>>> {
 
     /// Opens the end of a bucket, after its existing rows.
     pub fn tail(&mut self, name: &[u8]) -> Result<Tail, Error> {
+        self.tail_before(name, None)
+    }
+
+    /// The same without the rows from the key `end` on.
+    pub fn tail_before(&mut self, name: &[u8], end: Option<&[u8]>) -> Result<Tail, Error> {
         let Some(value) = self.buckets.get(name) else { return Ok(Tail::default()) };
         let sequence = value.get(8..).and_then(|rest| rest.first_chunk()).copied().unwrap_or_default();
-        let path = Db::at(self.pages.out.get_ref().file, self.meta).right_edge(value)?;
+        let path = Db::at(self.pages.out.get_ref().file, self.meta).right_edge(value, end)?;
         Ok(Tail { tree: Tree::reopen(&path, &mut self.pages)?, sequence })
     }
 

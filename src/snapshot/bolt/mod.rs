@@ -9,6 +9,7 @@ mod leaves;
 mod meta;
 mod node;
 mod page;
+mod sweep;
 mod tree;
 
 use std::fs::File;
@@ -81,6 +82,8 @@ pub trait Source: Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Size in bytes.
     fn size(&self) -> io::Result<u64>;
+    /// Frees the buffers, because nothing is read for a while.
+    fn release(&self) {}
 }
 
 impl Source for File {
@@ -127,6 +130,10 @@ impl<S: Source + ?Sized> Source for &S {
 }
 
 impl<S: Source + Send + ?Sized> Source for Arc<S> {
+    fn release(&self) {
+        (**self).release();
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         (**self).read_at(buffer, offset)
     }

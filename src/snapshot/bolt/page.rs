@@ -62,6 +62,16 @@ pub(super) fn together(bytes: &[u8], meta: &Meta, id: u64) -> Result<u64, Error>
 }
 
 impl Page {
+    /// Without the elements from a key on. A branch that has no others becomes an empty leaf.
+    pub(super) fn before(self, end: Option<&[u8]>) -> Self {
+        let key =
+            |at| if self.leaf { self.leaf(at).map(|leaf| leaf.key) } else { self.branch(at).map(|b| b.0) };
+        match end.and_then(|_| (0..self.count).find(|at| key(*at) >= end)) {
+            Some(count) => Self { count, leaf: self.leaf || count == 0, ..self },
+            None => self,
+        }
+    }
+
     /// Reads a page of a tree.
     pub(super) fn read(source: &impl Source, meta: &Meta, id: u64) -> Result<Self, Error> {
         if !exists(meta, id) {

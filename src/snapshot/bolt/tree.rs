@@ -8,7 +8,7 @@ use super::{Damage, Error, Meta, Source, u64_at};
 use crate::ahead::{Give, ahead};
 
 /// Maximum depth, which no file that fits on a disk reaches.
-const DEPTH: usize = 32;
+pub(super) const DEPTH: usize = 32;
 /// Offset of the page of a small bucket in its value.
 const INLINE: usize = 16;
 /// Bytes of leaves to read before they are processed.
@@ -19,7 +19,7 @@ const NEAR: u64 = 16;
 /// A database that is not changed while it is read.
 #[derive(Debug)]
 pub struct Db<S> {
-    source: S,
+    pub(super) source: S,
     meta: Meta,
 }
 
@@ -179,20 +179,20 @@ impl<S: Source> Db<S> {
 
     /// The key of the last row of a bucket.
     pub fn last_key(&self, bucket: &Bucket) -> Result<Option<Vec<u8>>, Error> {
-        let path = self.right_edge(&bucket.value)?;
+        let path = self.right_edge(&bucket.value, None)?;
         let leaf = path.last().and_then(|page| page.leaf(page.count.checked_sub(1)?));
         Ok(leaf.map(|leaf| leaf.key.to_vec()))
     }
 
-    /// The last page of each level of a bucket, the root first.
-    pub(super) fn right_edge(&self, bucket: &[u8]) -> Result<Vec<Page>, Error> {
+    /// The last page of each level of a bucket, the root first, as if it had no rows from the key `end` on.
+    pub(super) fn right_edge(&self, bucket: &[u8], end: Option<&[u8]>) -> Result<Vec<Page>, Error> {
         let mut id = u64_at(bucket, 0).unwrap_or_default();
         if id == 0 {
-            return Ok(vec![self.inline(bucket)?]);
+            return Ok(vec![self.inline(bucket)?.before(end)]);
         }
         let mut path = Vec::new();
         while path.len() < DEPTH {
-            let page = Page::read(&self.source, &self.meta, id)?;
+            let page = Page::read(&self.source, &self.meta, id)?.before(end);
             let child = page.count.checked_sub(1).and_then(|last| page.branch(last)).map(|(_, child)| child);
             let leaf = page.leaf;
             path.push(page);

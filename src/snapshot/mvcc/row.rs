@@ -96,6 +96,21 @@ impl<'a> Row<'a> {
         proto::bytes(self.value, 1)
     }
 
+    /// All its fields.
+    pub fn change(&self) -> Result<Change<'a>, &'static str> {
+        let [_, create_revision, _, version, _, lease] =
+            proto::numbers(self.value, true)?.map(Option::unwrap_or_default);
+        Ok(Change {
+            key: self.key()?,
+            create_revision,
+            mod_revision: self.revision.main,
+            version,
+            value: proto::bytes(self.value, 5)?,
+            lease: lease.cast_signed(),
+            deleted: self.tombstone,
+        })
+    }
+
     /// The lease that the key is attached to; 0 for none.
     pub fn lease(&self) -> Result<i64, &'static str> {
         let [.., lease] = proto::numbers::<6>(self.value, true)?;

@@ -162,6 +162,16 @@ fn slimmed(db: &File, revision: u64, forget: bool, path: &Path) -> Result<File, 
     Ok(slim)
 }
 
+/// Makes a database count as compacted at a later revision, from which a restore then raises its revisions.
+pub fn advance(file: &File, revision: u64) -> Result<(), Error> {
+    let db = Db::open(file, file.metadata()?.len())?;
+    let mut meta = mvcc::rows(&db, &db.buckets()?, name::META)?;
+    Compaction { scheduled: Some(revision), finished: None }.write(&mut meta);
+    let mut edit = Edit::open(file)?;
+    edit.replace(name::META, &meta)?;
+    Ok(edit.commit()?)
+}
+
 /// Replaces the members and the raft state by those of the new cluster, and raises revisions.
 fn own(file: &File, bump: u64, cluster: &Cluster, revision: u64) -> Result<(), Error> {
     let db = Db::open(file, file.metadata()?.len())?;

@@ -137,7 +137,8 @@ impl<S: Source> Segment<S> {
         Ok((mvcc::revision(&db, &buckets, compaction)?, compaction))
     }
 
-    fn database(&self) -> Result<Db<DatabaseReader<'_, S>>, Error> {
+    /// The database of a full snapshot, read in place.
+    pub(crate) fn database(&self) -> Result<Db<impl Source>, Error> {
         let inside = DatabaseReader { segment: self, last: Mutex::default() };
         Ok(Db::open(inside, self.footer.length.saturating_sub(SEAL))?)
     }

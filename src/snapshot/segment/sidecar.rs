@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::inspect::Member;
+use crate::timeline::Timeline;
 
 /// The format `quorate.sidecar/1`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +20,9 @@ pub struct Sidecar {
     pub members: Vec<Member>,
     /// The version of the cluster.
     pub cluster_version: String,
+    /// When revisions were seen; empty in files of older versions.
+    #[serde(default, skip_serializing_if = "Timeline::is_empty")]
+    pub times: Timeline,
 }
 
 impl Sidecar {

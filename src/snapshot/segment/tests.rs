@@ -14,6 +14,7 @@ fn header(kind: Kind) -> Header {
 
 fn sidecar() -> Sidecar {
     Sidecar {
+        times: crate::timeline::Timeline::default(),
         format: Sidecar::FORMAT.into(),
         rev: 5,
         leases: vec![Lease(-1, 60)],

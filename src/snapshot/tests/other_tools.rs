@@ -58,7 +58,12 @@ fn all_ways_to_compress_give_the_live_hash() {
         let (file, built) = build(&chain, Some(100));
         assert_eq!(built.unwrap().proven, None);
         assert_eq!(inspect(&file).unwrap().revision, 100);
-        assert!(matches!(refused(&chain, Some(5)).cause(), Error::Before { first: 6, .. }));
+        assert_eq!(
+            inspect(&build(&chain, Some(5)).0).unwrap().revision,
+            5,
+            "from the history in the full snapshot"
+        );
+        assert!(matches!(refused(&chain, Some(0)).cause(), Error::Before { first: 1, .. }));
         assert!(matches!(refused(&chain, Some(1_000)).cause(), Error::Beyond { .. }));
     }
 }

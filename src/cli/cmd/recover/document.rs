@@ -43,8 +43,11 @@ pub(super) fn with(
 }
 
 fn lines(restore: &RestoreSpec, indent: &str) -> String {
-    let RestoreSpec { mode, confirm, lost_sites } = restore;
+    let RestoreSpec { mode, confirm, lost_sites, revision, revision_epoch } = restore;
     let mut text = format!("{indent}restore:\n{indent}  mode: {mode:?}\n{indent}  confirm: {confirm}\n");
+    for (field, number) in [("revision", revision), ("revisionEpoch", revision_epoch)] {
+        text.extend(number.map(|number| format!("{indent}  {field}: {number}\n")));
+    }
     if let Some(lost) = lost_sites {
         let names: Vec<&str> = lost.iter().map(quorate_core::id::SiteName::as_str).collect();
         let _ = writeln!(text, "{indent}  lostSites: [{}]", names.join(", "));

@@ -10,7 +10,13 @@ use crate::cmd::status::tests::{fixture, stopped};
 
 fn restore(confirm: &str) -> RestoreSpec {
     let lost_sites = Some(vec![SiteName::new("north").unwrap()]);
-    RestoreSpec { mode: RestoreMode::Survivors, confirm: confirm.parse().unwrap(), lost_sites }
+    RestoreSpec {
+        mode: RestoreMode::Survivors,
+        confirm: confirm.parse().unwrap(),
+        lost_sites,
+        revision: None,
+        revision_epoch: None,
+    }
 }
 
 #[test]

@@ -41,8 +41,8 @@ fn from(text: &str) -> Result<u64, String> {
 
 pub(super) async fn run(args: Args) -> Outcome {
     new(&args.file)?;
-    let (path, at, until) = (args.file.clone(), args.keep_from, args.source.restore_point().until());
-    let compact = move |chain: &Chain| compact(chain, &path, until, at);
+    let (path, at) = (args.file.clone(), args.keep_from);
+    let compact = move |chain: &Chain, until| compact(chain, &path, until, at);
     let revision = args.source.with(Bar::start("compacting"), compact).await?;
     print(&format!("{}: everything up to revision {revision}\n", args.file.display()));
     Ok(ExitCode::SUCCESS)

@@ -42,8 +42,8 @@ pub(super) async fn run(args: Args) -> Outcome {
     // Only this user can read it; it is removed at the end.
     let scratch = tempfile::tempdir()?;
     let data = scratch.path().join("data");
-    let (folder, until) = (data.clone(), args.source.restore_point().until());
-    let built = args.source.with(Bar::start("restoring"), move |chain| {
+    let folder = data.clone();
+    let built = args.source.with(Bar::start("restoring"), move |chain, until| {
         // No other client uses this etcd, so the revisions need no bump, and the hash stays the same.
         let members = vec![("default".to_owned(), vec![NOWHERE.to_owned()])];
         let new_cluster = NewCluster { members, name: "default".to_owned(), token: "drill".to_owned() };

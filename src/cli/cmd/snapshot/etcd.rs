@@ -156,7 +156,7 @@ fn is_untrusted(error: &store::Error) -> bool {
 }
 
 /// The failure for an error of a backup, with its exit code and hint.
-pub(super) fn failed(error: quorate_backup::Error) -> Failure {
+pub(in crate::cmd) fn failed(error: quorate_backup::Error) -> Failure {
     use etcd::Error::{Auth, Unreachable};
     let (exit, hint) = match &error {
         quorate_backup::Error::Io { name, source } if source.kind() == ErrorKind::StorageFull => {
@@ -178,6 +178,9 @@ pub(super) fn failed(error: quorate_backup::Error) -> Failure {
             (Exit::Unreachable, Some(AUTHORITY.to_owned()))
         }
         quorate_backup::Error::Store(_) => (Exit::Unreachable, None),
+        quorate_backup::Error::KeyMissing { .. } => {
+            (Exit::Usage, Some("name its file with --identity".to_owned()))
+        }
         _ => (Exit::Usage, None),
     };
     let failure = Failure::new(exit, error);

@@ -28,9 +28,8 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> Outcome {
     new(&args.file)?;
-    let until = args.source.restore_point().until();
     let path = args.file.clone();
-    let export = move |chain: &Chain| export(chain, &path, until);
+    let export = move |chain: &Chain, until| export(chain, &path, until);
     let built = args.source.with(Bar::start("exporting"), export).await?;
     print(&format!("{}: everything up to revision {}\n", args.file.display(), built.revision));
     Ok(ExitCode::SUCCESS)

@@ -7,6 +7,7 @@ use futures::{FutureExt as _, future};
 use quorate_backup::follow::{Follow, Pace, WriteOutcome};
 use quorate_snapshot::manifest::Entry;
 
+use super::encryption::PublicKeys;
 use super::etcd::{Member, failed};
 use super::save::{identity, to_write};
 use crate::cmd::Outcome;
@@ -28,6 +29,8 @@ pub(super) struct Args {
     place: String,
     #[command(flatten)]
     member: Member,
+    #[command(flatten)]
+    keys: PublicKeys,
     /// Time between two incremental backups
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     every: u64,
@@ -44,7 +47,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: Args) -> Outcome {
     let client = args.member.connect().await?;
-    let identity = identity(&client).await?;
+    let identity = identity(&client, &args.keys).await?;
     let store = to_write(&args.place, &identity).await?;
     let pace =
         Pace { every: Duration::from_secs(args.every), size: args.size << 20, hash_each: args.hash_each };
@@ -104,7 +107,7 @@ fn stopped(follow: &Follow<'_>, place: &str) -> Outcome {
         .hint(format!("`quorate snapshot save {place}`, with the same flags for etcd, adds a full snapshot")))
 }
 
-fn print_line(entry: &Entry) {
+pub(super) fn print_line(entry: &Entry) {
     if let Ok(line) = serde_json::to_string(entry) {
         print(&(line + "\n"));
     }

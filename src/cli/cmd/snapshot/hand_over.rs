@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use quorate_backup::hand_over;
 use quorate_backup::store::Store;
-use quorate_snapshot::chain::Chain;
 use serde_json::json;
 
 use super::etcd::failed;
@@ -36,11 +35,9 @@ pub(super) struct Args {
 pub(super) async fn run(mut args: Args) -> Outcome {
     let store = Store::open(&args.target).map_err(|error| failed(error.into()))?;
     // A final snapshot is restored without a question, so it must not be cut short.
-    let end = if args.is_final { args.source.revision.take() } else { None };
+    let end = if args.is_final { args.source.when.revision.take() } else { None };
     let bar = if args.is_final { Bar::strict("reading") } else { Bar::start("reading") };
-    let until = args.source.restore_point().until();
-    let build = move |chain: &Chain| hand_over::build(chain, until);
-    let (facts, file) = args.source.with(bar, build).await?;
+    let (facts, file) = args.source.with(bar, hand_over::build).await?;
     if let Some(end) = end.filter(|end| *end != facts.revision) {
         let (place, last) = (args.source.name(), facts.revision);
         let text = format!("{place} ends at revision {last}, not at {end}: nothing was written");

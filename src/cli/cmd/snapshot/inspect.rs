@@ -37,9 +37,9 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Outcome {
     let Args { source, output } = args;
     let path = Path::new(source.name());
-    let bare = if path.is_file() && source.restore_point() == RestorePoint::Latest {
+    let bare = if path.is_file() && source.when.point() == RestorePoint::Latest {
         let meter: Arc<dyn Meter> = Arc::new(Bar::start("reading"));
-        location::file(path, &meter).map_err(failed)?.full.database().cloned()
+        location::file(path, &source.identities()?, &meter).map_err(failed)?.full.database().cloned()
     } else {
         None
     };

@@ -40,7 +40,8 @@ pub(super) async fn run(args: Args) -> Outcome {
             json!({
                 "of": name, "file": file.key, "kind": if file.full { "full" } else { "delta" },
                 "firstRevision": file.first, "lastRevision": file.last, "epoch": file.epoch,
-                "created": time(file.created), "size": file.size, "hashKV": file.hash.map(|hash| hash.hash),
+                "created": time(file.created), "size": file.size, "recipients": file.recipients,
+                "hashKV": file.hash.map(|hash| hash.hash),
             })
         })
         .collect();

@@ -1,21 +1,28 @@
 //! `quorate snapshot`: backups of any etcd, without an agent. Only `drill` starts an etcd.
 
 mod compact;
+mod diff;
 mod drill;
-mod etcd;
+pub(super) mod encryption;
+pub(super) mod etcd;
 mod export;
 mod follow;
 mod hand_over;
 mod hash;
+mod history;
 mod import;
 mod initial_cluster;
 mod inspect;
+mod keep;
+mod keys;
 mod list;
 mod prune;
 mod restore;
 mod save;
 pub(super) mod source;
+mod stage;
 mod verify;
+pub(super) mod when;
 
 use super::Outcome;
 
@@ -35,7 +42,12 @@ pub(super) struct Args {
 enum Sub {
     Save(save::Args),
     Follow(follow::Args),
+    Keep(keep::Args),
     List(list::Args),
+    Keys(keys::Args),
+    Get(keys::Get),
+    History(history::Args),
+    Diff(Box<diff::Args>),
     Inspect(inspect::Args),
     Verify(verify::Args),
     Drill(drill::Args),
@@ -46,12 +58,20 @@ enum Sub {
     Import(import::Args),
     HandOver(hand_over::Args),
     Prune(prune::Args),
+    #[command(hide = true)]
+    Stage(stage::Args),
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
     let outcome = match args.command {
         Sub::Save(args) => save::run(args).await,
         Sub::Follow(args) => follow::run(args).await,
+        Sub::Keep(args) => Box::pin(keep::run(args)).await,
+        Sub::Keys(args) => keys::run(args).await,
+        Sub::Get(args) => keys::get(args).await,
+        Sub::History(args) => history::run(args).await,
+        Sub::Diff(args) => Box::pin(diff::run(*args)).await,
+        Sub::Stage(args) => stage::run(args).await,
         Sub::List(args) => list::run(args).await,
         Sub::Inspect(args) => inspect::run(args).await,
         Sub::Verify(args) => verify::run(args).await,

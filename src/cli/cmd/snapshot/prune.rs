@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use quorate_backup::prune::{Expired, NotPruned, Pruned, Request, verify_and_prune};
 use serde_json::json;
 
+use super::encryption::PrivateKeys;
 use super::etcd::failed;
 use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
@@ -34,6 +35,11 @@ pub(super) struct Args {
     /// Also delete the oldest backups until the rest is not larger than this; the newest verified one is always kept
     #[arg(long, value_name = "MIB", conflicts_with = "keep")]
     max_size: Option<u64>,
+    /// Keep every change of so many hours, as far as --max-size permits
+    #[arg(long, value_name = "HOURS")]
+    keep_changes: Option<u32>,
+    #[command(flatten)]
+    keys: PrivateKeys,
     /// Only show what would be deleted
     #[arg(long)]
     dry_run: bool,
@@ -43,11 +49,19 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { place: url, of, keep, max_size, dry_run, output } = args;
+    let Args { place: url, of, keep, max_size, keep_changes, keys, dry_run, output } = args;
     let max_bytes = max_size.map(|mib| mib.saturating_mul(1 << 20));
-    let request = Request { url: &url, of: of.as_deref(), newest: keep, max_bytes, dry_run };
+    let request = Request {
+        url: &url,
+        of: of.as_deref(),
+        newest: keep,
+        max_bytes,
+        changes_hours: keep_changes,
+        identities: &keys.with("")?,
+        dry_run,
+    };
     let pruned = verify_and_prune(request, Box::new(Bar::strict("verifying"))).await;
-    let Pruned { verified, expired: old } = pruned.map_err(|error| failure(&url, error))?;
+    let Pruned { verified, method, expired: old } = pruned.map_err(|error| failure(&url, error))?;
 
     let size = |old: &[&Expired]| old.iter().map(|old| old.size).sum::<u64>();
     let (locked, gone): (Vec<_>, Vec<_>) = old.iter().partition(|old| old.locked.is_some());
@@ -56,6 +70,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     };
     let value = json!({
         "dryRun": dry_run, "verifiedRevision": verified, "removed": list(&gone), "removedSize": size(&gone),
+        "method": method,
         "locked": locked.iter().map(|old| json!({ "file": old.key, "why": old.locked })).collect::<Vec<_>>(),
     });
     print(&match output {
@@ -72,7 +87,9 @@ pub(super) async fn run(args: Args) -> Outcome {
                 };
                 vec![state.to_owned(), bytes(old.size), old.key.clone()]
             });
-            let text = format!("verified up to revision {verified}; {} ", bytes(size(&gone)));
+            let how =
+                if method == "checksum" { ", by checksums alone because the key is missing" } else { "" };
+            let text = format!("verified up to revision {verified}{how}; {} ", bytes(size(&gone)));
             let end = if dry_run { "would be freed" } else { "freed" };
             let files =
                 if old.is_empty() { String::new() } else { table(0, &["", "SIZE", "FILE"], rows.collect()) };

@@ -68,9 +68,8 @@ pub(super) async fn run(args: Args) -> Outcome {
         None => args.name.clone(),
     };
     let (folder, wal) = (args.data_dir.clone(), args.wal_dir.clone());
-    let (until, bump, token) =
-        (args.source.restore_point().until(), args.bump_revision, args.initial_cluster_token.clone());
-    let done = args.source.with(Bar::start("restoring"), move |chain| {
+    let (bump, token) = (args.bump_revision, args.initial_cluster_token.clone());
+    let done = args.source.with(Bar::start("restoring"), move |chain, until| {
         let new_cluster = |known: &[inspect::Member]| {
             let (members, name) = match (&members, &name) {
                 (Some(members), Some(name)) => (members.clone(), name.clone()),

@@ -8,10 +8,11 @@ use quorate_backup::journal::{Journal, folder};
 use quorate_backup::store::Store;
 use serde_json::json;
 
+use super::encryption::PublicKeys;
 use super::etcd::{Member, failed};
 use super::export::new;
 use crate::cmd::Outcome;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
 use crate::output::table::bytes;
 use crate::output::{Plain, json, print};
@@ -32,15 +33,23 @@ pub(super) struct Args {
     place: String,
     #[command(flatten)]
     member: Member,
+    #[command(flatten)]
+    keys: PublicKeys,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { place, member, output } = args;
+    let Args { place, member, keys, output } = args;
     let path = Path::new(&place);
     let folder = place.contains("://") || path.is_dir();
+    if !folder && !keys.recipients.is_empty() {
+        let hint = "name a folder that exists, or a URL";
+        return Err(
+            Failure::message(Exit::Usage, "a file in the format of etcdctl is not encrypted").hint(hint)
+        );
+    }
     if !folder {
         new(path)?;
     }
@@ -48,7 +57,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let bar = Bar::start("saving");
     let reported = |done: u64, left: u64| bar.at(done, left);
     let (value, text) = if folder {
-        let identity = identity(&client).await?;
+        let identity = identity(&client, &keys).await?;
         let store = to_write(&place, &identity).await?;
         let mut journal = Journal::read(&store, &identity.federation.to_string()).await.map_err(failed)?;
         let entry =
@@ -90,10 +99,16 @@ pub(super) async fn to_write(place: &str, identity: &Identity) -> Result<Store, 
 }
 
 /// Identifies an etcd that has no federation by its cluster id.
-pub(super) async fn identity(client: &quorate_link::etcd::EtcdClient) -> Result<Identity, Failure> {
+pub(super) async fn identity(
+    client: &quorate_link::etcd::EtcdClient,
+    keys: &PublicKeys,
+) -> Result<Identity, Failure> {
     let status = client.status().await.map_err(|error| {
         failed(quorate_backup::Error::Etcd { endpoint: client.endpoint().to_owned(), error })
     })?;
     let host = rustix::system::uname();
-    Ok(Identity::of(status.header.cluster_id, host.nodename().to_string_lossy().into_owned()))
+    Ok(Identity {
+        recipients: keys.recipients.clone(),
+        ..Identity::of(status.header.cluster_id, host.nodename().to_string_lossy().into_owned())
+    })
 }

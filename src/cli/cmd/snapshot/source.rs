@@ -6,16 +6,24 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use jiff::Timestamp;
+use quorate_agent::adapters::Variables;
+use quorate_agent::backup::reader::Place;
+use quorate_backup::encryption::Identities;
 use quorate_backup::location::{self, Location, Other};
 use quorate_backup::remote::Meter;
+use quorate_backup::store::Store;
 use quorate_backup::work;
+use quorate_core::id::Uid;
 use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::chain::{Built, Chain};
 use quorate_snapshot::inspect::{Facts, inspect};
+use quorate_snapshot::keyspace::{Collector, Keyspace, Selection, scan};
+use quorate_snapshot::moment::Moment;
 use quorate_snapshot::restore::Refused;
 
+use super::encryption::PrivateKeys;
 use super::etcd::failed;
+use super::when::When;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Bar;
 use crate::output::table::bytes;
@@ -24,63 +32,174 @@ use crate::output::table::bytes;
 const WARNINGS: usize = 3;
 
 /// Selects a backup, and the revision or time up to which it is used.
-#[derive(Debug, clap::Args)]
-pub(in super::super) struct Source {
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(in crate::cmd) struct Source {
     /// Snapshot file, or the folder or URL of a backup
     #[arg(value_name = "SOURCE")]
     place: String,
     /// The backup to use, if there are several: a name in the column OF of `snapshot list`
     #[arg(long, value_name = "NAME")]
-    of: Option<String>,
-    /// Use the data up to this revision [default: all]
-    #[arg(long, value_name = "REVISION", conflicts_with = "at")]
-    pub(super) revision: Option<u64>,
-    /// Use the data up to this time, as exactly as the files allow: 2026-12-01T08:00:00Z
-    #[arg(long, value_name = "TIME")]
-    at: Option<Timestamp>,
+    pub(super) of: Option<String>,
+    #[command(flatten)]
+    pub(in crate::cmd) when: When,
+    #[command(flatten)]
+    keys: PrivateKeys,
+    /// What an agent has provided.
+    #[arg(skip)]
+    provided: (Option<Variables>, Identities),
+    /// No earlier state is taken for a time that the backups lack.
+    #[arg(skip)]
+    exact: bool,
+}
+
+/// The requested state in a folder or bucket.
+pub(in crate::cmd) struct Found {
+    pub(super) location: Location,
+    pub(in crate::cmd) moment: Moment,
+    /// The highest epoch and the highest revision of all files.
+    pub(super) highest: (u64, u64),
+    point: RestorePoint,
 }
 
 impl Source {
-    /// The newest backup at a place.
-    pub(in super::super) const fn newest(place: String, of: Option<String>) -> Self {
-        Self { place, of, revision: None, at: None }
+    /// The newest state of a federation at one of its places.
+    pub(in crate::cmd) fn of(place: &Place, uid: Option<Uid>, identities: &Identities) -> Self {
+        let (of, provided) =
+            (uid.map(|uid| uid.to_string()), (place.credentials.clone(), identities.clone()));
+        Self { place: place.url.clone(), of, provided, exact: true, ..Self::default() }
     }
 
-    pub(super) fn restore_point(&self) -> RestorePoint {
-        match (self.revision, self.at) {
-            (Some(revision), _) => RestorePoint::Revision(revision),
-            (None, Some(at)) => RestorePoint::Time(at.as_second()),
-            (None, None) => RestorePoint::Latest,
-        }
+    /// Exactly this state of the same backup.
+    pub(in crate::cmd) fn at(&self, when: &When) -> Self {
+        Self { when: when.clone(), exact: true, ..self.clone() }
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(in crate::cmd) fn name(&self) -> &str {
         &self.place
     }
 
-    /// Calls `on` with the backup on a thread that may block; the bar shows the progress.
+    pub(super) fn identities(&self) -> Result<Identities, Failure> {
+        self.keys.with(&self.provided.1.expose())
+    }
+
+    /// The path, if the source is a single file on this host.
+    pub(super) fn file(&self) -> Option<&Path> {
+        Some(Path::new(self.place.strip_prefix("file://").unwrap_or(&self.place)))
+            .filter(|path| path.is_file())
+    }
+
+    /// All files of a folder or bucket.
+    pub(super) async fn location(&self) -> Result<Location, Failure> {
+        let variables = self.provided.0.clone().unwrap_or_else(|| std::env::vars_os().collect());
+        let store = Store::open_with(&self.place, variables).map_err(|error| failed(error.into()))?;
+        let mut location = Location::of(store).await.map_err(failed)?;
+        location.identities = self.identities()?;
+        self.warn(&location)?;
+        Ok(location)
+    }
+
+    fn inexact(&self, why: String) -> Result<(), Failure> {
+        if self.exact {
+            return Err(Failure::message(Exit::Usage, why));
+        }
+        eprintln!("warning: {why}");
+        Ok(())
+    }
+
+    /// Finds the requested state; none in a single file.
+    pub(in crate::cmd) async fn find(&self) -> Result<Option<Found>, Failure> {
+        let (name, when) = (self.of.as_deref(), &self.when);
+        if self.file().is_some() {
+            when.at.iter().try_for_each(|_| {
+                self.inexact(format!("{} is a single snapshot, which has revisions but no times", self.place))
+            })?;
+            return Ok(None);
+        }
+        let mut location = self.location().await?;
+        let (_, files) = location.backup(name).map_err(failed)?;
+        let highest =
+            files.iter().fold((0, 0), |(epoch, last), file| (file.epoch.max(epoch), file.last.max(last)));
+        if let Some(epoch) = when.epoch {
+            if files.iter().all(|file| file.epoch != epoch) {
+                let text = format!(
+                    "{} holds no backup of epoch {epoch}; its latest one is {}",
+                    self.place, highest.0
+                );
+                return Err(Failure::message(Exit::Usage, text));
+            }
+            location.only_epoch(epoch);
+        }
+        let (moment, point) = match location.moment(name, when.point()).await {
+            Ok(moment) if when.at.is_some() && moment.epoch > 0 => {
+                (moment, RestorePoint::Revision(moment.revision))
+            }
+            Ok(moment) => (moment, when.point()),
+            Err(quorate_backup::Error::NoMoment { place, nearest }) => {
+                let why = when.missing(&place, nearest);
+                let Some(before) = nearest.before.filter(|_| when.at.is_some()) else {
+                    return Err(Failure::message(Exit::Usage, why));
+                };
+                self.inexact(why)?;
+                (before, when.point())
+            }
+            Err(error) => return Err(failed(error)),
+        };
+        if let RestorePoint::Time(time) = when.point() {
+            eprintln!("for {}: {}", when.show(time), when.describe(moment));
+        }
+        location.only_epoch(moment.epoch);
+        Ok(Some(Found { location, moment, highest, point }))
+    }
+
+    /// Calls `on` with the backup and the revision at which to stop, on a thread that may block.
     pub(super) async fn with<T: Send + 'static>(
         &self,
         bar: Bar,
-        on: impl Fn(&Chain) -> Result<T, Refused> + Send + Sync + 'static,
+        on: impl Fn(&Chain, Option<u64>) -> Result<T, Refused> + Send + Sync + 'static,
     ) -> Result<T, Failure> {
-        let meter: Arc<dyn Meter> = Arc::new(bar);
-        let path = Path::new(&self.place);
+        self.read(self.find().await?, Arc::new(bar), on).await
+    }
+
+    /// The same for what was found before.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        found: Option<Found>,
+        meter: Arc<dyn Meter>,
+        on: impl Fn(&Chain, Option<u64>) -> Result<T, Refused> + Send + Sync + 'static,
+    ) -> Result<T, Failure> {
+        let point = found.as_ref().map_or_else(|| self.when.point(), |found| found.point);
         let size = Arc::new(AtomicU64::new(0));
         let known = Arc::clone(&size);
         let on = move |chain: &Chain| {
             known.store(chain.size().unwrap_or(0), Ordering::Relaxed);
-            on(chain)
+            on(chain, point.until())
         };
-        let done = if path.is_file() {
-            let chain = location::file(path, &meter).map_err(failed)?;
-            work(move || on(&chain)).await
+        let done = if let Some(Found { location, .. }) = found {
+            location.with(self.of.as_deref(), point, &meter, on).await.map_err(failed)?
         } else {
-            let location = Location::open(&self.place).await.map_err(failed)?;
-            self.warn(&location)?;
-            location.with(self.of.as_deref(), self.restore_point(), &meter, on).await.map_err(failed)?
+            let path = self.file().unwrap_or_else(|| Path::new(&self.place));
+            let chain = location::file(path, &self.identities()?, &meter).map_err(failed)?;
+            work(move || on(&chain)).await
         };
         done.map_err(|refused| self.refused(refused, size.load(Ordering::Relaxed)))
+    }
+
+    /// The selected keys of the state that was found, and its revision.
+    pub(in crate::cmd) async fn keys(
+        &self,
+        found: Option<Found>,
+        selection: Selection,
+        meter: Arc<dyn Meter>,
+    ) -> Result<(Keyspace, u64), Failure> {
+        let folder = std::env::temp_dir();
+        tempfile::tempfile().map_err(|error| self.refused(Refused::folder(&folder)(error), 0))?;
+        let collect = move |chain: &Chain, until| {
+            let mut rows = Collector::new(selection.clone())?;
+            let revision = scan::of_set(chain, until, &mut |row| rows.add(row))?;
+            Ok((rows.finish()?, revision))
+        };
+        self.read(found, meter, move |chain, until| collect(chain, until).map_err(Refused::into(&folder)))
+            .await
     }
 
     /// Names files that are passed over: an older state must not be taken for the latest.
@@ -133,8 +252,7 @@ impl Source {
 
     /// Builds the database in a temporary file.
     pub(in super::super) async fn database(&self, bar: Bar) -> Result<(File, Built), Failure> {
-        let until = self.restore_point().until();
-        self.with(bar, move |chain| {
+        self.with(bar, move |chain, until| {
             let folder = std::env::temp_dir();
             let file = tempfile::tempfile().map_err(Refused::folder(&folder))?;
             let built = chain.build(&file, until).map_err(Refused::into(&folder))?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::bootstrap_limit;
 use super::desired::LocalSpec;
 use super::rounds::{Purpose, Replies};
-use crate::backup::earlier;
+use crate::backup::{earlier, staging};
 use crate::ballot::{self, Ballot, BallotMove, Situation, Voter};
 use crate::controller::durable::Change;
 use crate::controller::{Controller, Note, Question, Reply};
@@ -52,6 +52,7 @@ fn waiting(next: &BallotMove) -> Option<Reason> {
         | BallotMove::Seed(_)
         | BallotMove::Adopt(_)
         | BallotMove::Fence
+        | BallotMove::SaveAndFence
         | BallotMove::Learn(_)
         | BallotMove::Join(_)
         | BallotMove::Done => None,
@@ -143,6 +144,9 @@ impl Controller {
             self.note(Note::Refusal(reason.code.name()));
             self.event(reason.code.name(), reason.to_string());
         }
+        if next != BallotMove::SaveAndFence {
+            self.backups.last_request = None;
+        }
         match next {
             BallotMove::Mint { uid, epoch } => {
                 let uid = uid.unwrap_or_else(|| Uid((self.fresh)()));
@@ -160,6 +164,10 @@ impl Controller {
             BallotMove::Seed(ballot) => self.seed(&ballot),
             BallotMove::Adopt(_) => self.finish_adoption(),
             BallotMove::Fence => self.fence(),
+            BallotMove::SaveAndFence => match self.back_up_before_rollback() {
+                Ok(()) => self.fence(),
+                Err(reason) => self.ballot.waits = Some(reason),
+            },
             BallotMove::Learn(seeded) => {
                 let (next, cluster, member) = (ballot::learn(&record, seeded), seeded.cluster, seeded.member);
                 let adopt = next.effective.as_ref().and_then(|effective| effective.spec.adopt.as_ref());
@@ -331,6 +339,7 @@ impl Controller {
 
     /// All votes are there: plans the seed's incarnation, once.
     fn seed(&mut self, ballot: &Ballot) {
+        self.ballot.waits = self.origin(ballot).err();
         let planned = node::current(&self.record, &ballot.seed);
         if planned.is_some_and(|i| i.seed || i.state > IncarnationState::Planned) {
             return;
@@ -341,7 +350,9 @@ impl Controller {
         let seed = node::planned(&next, &ballot.seed, IncarnationId((self.fresh)()), true);
         next.incarnations.push(seed);
         let sites = crate::condition::names(ballot.sites.iter());
-        let text = format!("all of {sites} voted; {} starts", ballot.seed);
+        let data = staging::result(self.facts.backups.as_ref(), ballot.spec_digest)
+            .map(|data| format!(" with {}", data.text));
+        let text = format!("all of {sites} voted; {} starts{}", ballot.seed, data.unwrap_or_default());
         self.write(Change::record(next).event("Seeding", text));
     }
 }

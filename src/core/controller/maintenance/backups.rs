@@ -1,10 +1,12 @@
 //! Assigns the local backups their job, and lets steps wait for an audit of the files.
 
+use crate::backup::staging::{self, Stage};
 use crate::backup::{self, Assignment, BackupJob, Copies, Earlier, Leader, Role, Run, Wanted, Work};
+use crate::ballot::{Ballot, Source};
 use crate::controller::{Command, Controller};
 use crate::federation::change::Change::Remove;
-use crate::federation::member::{Incarnation, IncarnationState, Mark};
-use crate::federation::spec::{RestoreMode, RestoreSpec};
+use crate::federation::member::{Incarnation, IncarnationState, Mark, Origin};
+use crate::federation::spec::RestoreSpec;
 use crate::federation::view::{Desired, REACHABLE_MS, View};
 use crate::id::{Epoch, Revision, SiteName, Slot, Uid};
 use crate::membership::step::{Decision, StepKind};
@@ -23,6 +25,8 @@ pub(crate) struct Assigned {
     job: Option<BackupJob>,
     /// The local member that was leader last, and the local clock then.
     led: Option<(Slot, u64)>,
+    /// The request for the last backup before a rollback.
+    pub(crate) last_request: Option<Wanted>,
 }
 
 impl Controller {
@@ -50,6 +54,7 @@ impl Controller {
         let mut job = BackupJob {
             leader: self.backed_up(&assignment.role, view.as_deref()),
             assignment,
+            stage: self.stage(),
             ..BackupJob::default()
         };
         if let Some((view, own)) = view.as_deref().zip(self.facts.backups.as_ref()) {
@@ -74,6 +79,59 @@ impl Controller {
         }
     }
 
+    /// The data to prepare, until the seed runs.
+    fn stage(&self) -> Option<Box<Stage>> {
+        let starts = self.record.seeded.is_none() || self.requested_restore().is_some();
+        let own = self.local_spec.as_ref().filter(|_| starts && !self.at_rest())?;
+        Stage::of(&own.spec, own.digest, self.facts.backups.as_ref()?).map(Box::new)
+    }
+
+    /// The data with which the seed of a ballot starts; none if it starts empty.
+    pub(crate) fn origin(&self, ballot: &Ballot) -> Result<Option<Origin>, Reason> {
+        let folder = || self.settings.backups.clone().ok_or(Code::BackupMissing);
+        Ok(match &ballot.restore {
+            _ if staging::needed(&ballot.spec) => {
+                let data = staging::result(self.facts.backups.as_ref(), ballot.spec_digest);
+                let (_, staged) = data.map_err(|reason| reason.site(&self.names.site))?.reach;
+                // An agent that is restarted after the vote prepares them again, perhaps from another volume.
+                if matches!(ballot.restore, Some(Source::Snapshot { revision, .. }) if staged < revision) {
+                    return Err(Code::BackupMissing.into());
+                }
+                let raises = ballot.restore.is_some()
+                    || ballot.spec.bootstrap_source().is_some_and(|from| from.raise_revisions == Some(true));
+                let file = format!("{}/{}", folder()?, staging::FILE);
+                Some(if raises { Origin::Backup(file) } else { Origin::Exact(file) })
+            }
+            None | Some(Source::Empty) => None,
+            Some(Source::Survivor(left)) => Some(Origin::Left(left.folder.clone())),
+            Some(Source::Snapshot { .. }) => Some(Origin::Backup(folder()?)),
+        })
+    }
+
+    /// Requests a backup of the present state. Fails until the reachable sites hold it, or enough of them.
+    pub(crate) fn back_up_before_rollback(&mut self) -> Result<(), Reason> {
+        let wanted = self
+            .backups
+            .last_request
+            .unwrap_or_else(|| self.request_backup(self.newest_revision(), Work::Changes));
+        if self.backups.last_request.replace(wanted).is_none() {
+            self.commands.push(Command::Want(wanted));
+        }
+        let waits = || {
+            Reason::new(Code::BackupAuditing)
+                .site(&self.names.site)
+                .detail("the present state is backed up before the rollback")
+        };
+        let view = self.view().ok_or_else(waits)?;
+        let reports = || backup::reachable(view);
+        if backup::holders(view, wanted.request, wanted.any).len()
+            >= reports().count().clamp(1, backup::SITES)
+        {
+            return Ok(());
+        }
+        Err(reports().find_map(|(_, copies)| copies.problem()).unwrap_or_else(waits))
+    }
+
     fn assignment(&mut self, view: Option<&View>) -> Assignment {
         let role = self.role(view);
         let (uid, epoch) = self.backups_of().unzip();
@@ -96,9 +154,7 @@ impl Controller {
             others: spec.iter().flat_map(|spec| spec.sites().filter(other).cloned()).collect(),
             spec: spec.and_then(|spec| spec.backup.clone()).unwrap_or_default(),
             survey,
-            gather: restore
-                .filter(|restore| restore.mode == RestoreMode::Snapshot)
-                .map(|restore| restore.confirm.epoch),
+            gather: restore.filter(|restore| restore.takes_newest()).map(|restore| restore.confirm.epoch),
         }
     }
 

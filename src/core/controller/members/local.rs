@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::ballot::{self, Source};
+use crate::ballot;
 use crate::controller::durable::{After, Change};
 use crate::controller::{Action, Command, Controller, Failure, Supervised};
 use crate::federation::member::{
-    EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, Origin, Process,
+    EtcdOptions, Grant, GrantKind, Incarnation, IncarnationState, Mark, MemberReport, Process,
 };
 use crate::federation::observed::Seeded;
 use crate::id::{Digest, IncarnationId, PeerUrl, Slot};
@@ -306,15 +306,13 @@ impl Controller {
         if let Some(serving) = self.facts.serving(&grant.slot).cloned() {
             (grant.settings.peer_ports, grant.settings.trusts) = (serving.ports, serving.trusts);
         }
-        let source = self.record.vote.as_ref().and_then(|vote| vote.restore.as_ref());
-        grant.restore = match source.filter(|_| grant.kind == GrantKind::Seed) {
-            None | Some(Source::Empty) => None,
-            Some(Source::Survivor(left)) => Some(Origin::Left(left.folder.clone())),
-            Some(Source::Snapshot { .. }) => match &self.settings.backups {
-                Some(folder) => Some(Origin::Backup(folder.clone())),
-                None => return self.fail("grant", Failure::new("the backup to restore is not here")),
-            },
-        };
+        if let Some(ballot) = self.record.vote.as_ref().filter(|_| grant.kind == GrantKind::Seed) {
+            match self.origin(ballot) {
+                Ok(origin) => grant.restore = origin,
+                // The ballot reports why.
+                Err(_) => return self.local.again_at = self.now + ACTION_RETRY_MS,
+            }
+        }
         let Some(i) = self.record.incarnation(grant.incarnation).cloned() else { return };
         // What other sites and the backups have seen of it counts as well (rule I5).
         grant.mark = grant.mark.max(self.known_mark(&i));

@@ -58,7 +58,8 @@ pub(super) fn storage(values: &Value, classes: &Value) -> Vec<String> {
             _ => format!("there is no {class}; set {section}.storage.class to one of {}", names.join(", ")),
         })
     };
-    ["members", "backups"].iter().filter_map(lacking).collect()
+    let on_volumes = |section: &&&str| text(&values[section]["storage"]["hostPath"]).is_empty();
+    ["members", "backups"].iter().filter(on_volumes).filter_map(lacking).collect()
 }
 
 async fn rights(site: &Site) -> Result<Option<String>, Failure> {

@@ -1,0 +1,178 @@
+//! Builds the data for a seed in a subprocess (`quorate_core::backup::staging`).
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::future;
+use quorate_backup::encryption::VARIABLE;
+use quorate_backup::store::Store;
+use quorate_core::backup::staging::{FILE, Stage};
+use quorate_core::backup::{Staged, StagedData};
+use quorate_core::federation::source::BootstrapSource;
+use quorate_core::federation::spec::RestoreSpec;
+use quorate_core::id::Uid;
+use quorate_link::backoff::Backoff;
+use quorate_link::durable;
+use tokio::sync::Semaphore;
+
+use super::reader::Place;
+use super::{Backups, access, open};
+use crate::adapters::Runtime;
+use crate::fault::Fault;
+use crate::local_backups::listing::{Label, labels};
+use crate::local_backups::{child, leftovers};
+
+/// Subprocesses at the same time: after a disaster all federations of a site start at once.
+static AT_ONCE: Semaphore = Semaphore::const_new(2);
+const STAGE_RETRY: Duration = Duration::from_secs(5);
+const STAGE_RETRY_MAX: Duration = Duration::from_mins(1);
+
+/// The folder with the data, which are not encrypted. It is deleted when this is dropped.
+struct Folder(PathBuf);
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // As a rule it does not exist.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+fn flag(name: &str, value: Option<impl std::fmt::Display>) -> Option<String> {
+    value.map(|value| format!("--{name}={value}"))
+}
+
+impl<R: Runtime> Backups<R> {
+    /// Never returns.
+    pub(super) async fn follow_stage(&self) {
+        let mut job = self.local_backups.0.job.subscribe();
+        let folder = || Folder(self.local_backups.0.folder.join(FILE).with_file_name(""));
+        // What a killed agent has left.
+        drop(folder());
+        loop {
+            let stage = job.borrow_and_update().stage.clone();
+            let work = async {
+                let Some(stage) = &stage else { return future::pending().await };
+                Box::pin(self.keep_staged(stage, folder())).await;
+            };
+            tokio::select! {
+                biased;
+                _ = job.wait_for(|job| job.stage != stage) => {}
+                () = work => {}
+            }
+            self.local_backups.edit_state(|local| local.staged = None);
+        }
+    }
+
+    async fn keep_staged(&self, stage: &Stage, folder: Folder) {
+        let mut wait = Backoff::new(STAGE_RETRY, STAGE_RETRY_MAX);
+        loop {
+            let result =
+                match (durable::create_folder(&folder.0), &stage.spec.restore, stage.spec.bootstrap_source())
+                {
+                    (Err(error), ..) => Err(Fault::from_error(&error)),
+                    (_, Some(restore), _) => self.own_data(stage, restore).await,
+                    (_, None, Some(from)) => self.other_data(stage, from).await,
+                    (_, None, None) => Err(Fault::new("the spec names no data")),
+                };
+            let pause = if result.is_ok() { Duration::MAX } else { wait.pause() };
+            let result = result.map_err(|fault| fault.to_string().into());
+            self.local_backups
+                .edit_state(|local| local.staged = Some(Box::new(Staged { spec: stage.digest, result })));
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// From the local backups, or for a rollback else from the store, which may reach further back.
+    async fn own_data(&self, stage: &Stage, restore: &RestoreSpec) -> Result<StagedData, Fault> {
+        let newest = stage.newest.map(|(epoch, revision)| (Some(epoch.0), Some(revision.0.cast_unsigned())));
+        let (epoch, revision) = newest.unwrap_or((restore.revision_epoch, restore.revision));
+        let flags = [
+            flag("of", Some(restore.confirm.uid)),
+            flag("epoch", epoch),
+            flag("revision", revision),
+            flag("raise-for-epoch", Some(restore.confirm.epoch)),
+        ];
+        let keys = stage.spec.backup.as_ref().and_then(|backup| backup.identity_secret());
+        let local = self.build(&self.local_place(), &flags, keys).await;
+        if local.is_err() && newest.is_none() {
+            for place in self.stored_places().await.unwrap_or_default() {
+                if let Ok(data) = self.build(&place, &flags, keys).await {
+                    return Ok(data);
+                }
+            }
+        }
+        local
+    }
+
+    async fn other_data(&self, stage: &Stage, from: &BootstrapSource) -> Result<StagedData, Fault> {
+        let (backup, namespace) =
+            (stage.spec.backup.clone().unwrap_or_default(), &self.names.federation.namespace);
+        let (place, restricted) = if let Some(url) = from.store.clone() {
+            let credentials = self
+                .runtime
+                .credentials(&url, from.credentials.as_deref().or(backup.credentials.as_deref()))
+                .await?;
+            let restricted = self.runtime.has_tenants() && access::is_shared(&url, credentials.as_ref());
+            (Place { url, credentials }, restricted)
+        } else {
+            let name = format!("{namespace}.{}", from.federation.as_deref().unwrap_or_default());
+            (
+                Place {
+                    url: self.local_backups.0.folder.with_file_name(name).display().to_string(),
+                    credentials: None,
+                },
+                false,
+            )
+        };
+        let of = self.choose(&open(&place.url, place.credentials.as_ref())?, from, restricted).await?;
+        let flags = [
+            flag("of", of),
+            flag("at", from.at.as_ref()),
+            flag("revision", from.revision),
+            flag("raise-for-epoch", (from.raise_revisions == Some(true)).then_some(1)),
+        ];
+        self.build(&place, &flags, from.identity_secret.as_deref().or_else(|| backup.identity_secret())).await
+    }
+
+    async fn choose(
+        &self,
+        store: &Store,
+        from: &BootstrapSource,
+        restricted: bool,
+    ) -> Result<Option<String>, Fault> {
+        let mut all: Vec<(Uid, Vec<Label>)> = Vec::new();
+        if !store.folder().is_some_and(|path| path.is_file()) {
+            for uid in leftovers::uids(store).await? {
+                all.push((uid, labels(store, uid).await?));
+            }
+        }
+        let chosen = access::source(all, &self.names.federation, from.of.as_deref(), restricted);
+        chosen.map_err(|why| Fault::new(format!("{}: {why}", store.url())))
+    }
+
+    async fn build(
+        &self,
+        place: &Place,
+        flags: &[Option<String>],
+        keys: Option<&str>,
+    ) -> Result<StagedData, Fault> {
+        let (folder, identities) = (&self.local_backups.0.folder, self.identities(keys).await);
+        let mut command = child::snapshot(&self.local_backups.0.program, folder);
+        if let Some(credentials) = &place.credentials {
+            child::only_with(&mut command, credentials);
+        }
+        // These files may not be encrypted.
+        command.env(VARIABLE, identities.clone().unwrap_or_default().expose());
+        command.arg("stage").args(flags.iter().flatten()).arg(&place.url).arg(folder.join(FILE));
+        // The semaphore is never closed.
+        let _turn = AT_ONCE.acquire().await;
+        let output = child::output(&mut command).await.map_err(|fault| {
+            // A hint is about the flags of the command.
+            let text = fault.to_string();
+            let cause = text.lines().find_map(|line| line.strip_prefix("error: ")).unwrap_or(&text);
+            Fault::new(identities.map_or_else(|fault| format!("{cause}; {fault}"), |_| cause.to_owned()))
+        })?;
+        serde_json::from_str(&output).map_err(|error| Fault::from_error(&error))
+    }
+}

@@ -1,0 +1,51 @@
+//! `quorate snapshot stage`: builds and verifies the data of a seed, for an agent.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use quorate_backup::export::advanced;
+use quorate_backup::remote::Silent;
+use quorate_core::backup::StagedData;
+use quorate_core::id::{Epoch, Revision};
+use quorate_snapshot::moment::Moment;
+use quorate_snapshot::restore::BUMP;
+
+use super::source::Source;
+use crate::cmd::Outcome;
+use crate::output::{json, print};
+
+/// Write exactly the requested state as one file, and print what it is
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    source: Source,
+    /// File to write, with the extension .qseg
+    file: PathBuf,
+    /// Continue after all revisions of the epochs before this one, and of all backup files
+    #[arg(long, value_name = "NUMBER")]
+    raise_for_epoch: Option<u64>,
+}
+
+pub(super) async fn run(Args { source, file, raise_for_epoch }: Args) -> Outcome {
+    source.when.in_the_past()?;
+    let found = source.at(&source.when).find().await?;
+    let (moment, (epoch, highest)) =
+        found.as_ref().map(|found| (Some(found.moment), found.highest)).unwrap_or_default();
+    // Each epoch of which this place has no backup has raised the revisions too.
+    let floor = raise_for_epoch.map_or(0, |new| highest + new.saturating_sub(epoch + 1).min(BUMP) * 2 * BUMP);
+    let revision = source
+        .read(found, Arc::new(Silent), move |chain, until| advanced(chain, &file, until, floor))
+        .await?
+        .revision;
+    let state = moment.map_or_else(
+        || format!("revision {revision}"),
+        |moment| source.when.describe(Moment { revision, ..moment }),
+    );
+    print(&json::json(&StagedData {
+        uid: source.of.as_ref().and_then(|of| of.parse().ok()),
+        reach: (Epoch(moment.unwrap_or_default().epoch), Revision(revision.cast_signed())),
+        text: format!("{state}, from {}", source.name()).into(),
+    })?);
+    Ok(ExitCode::SUCCESS)
+}

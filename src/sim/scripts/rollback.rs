@@ -1,0 +1,48 @@
+//! The rollback of an etcd that serves. That no old voter runs beside the new seed is an invariant of the world.
+
+use super::hibernation::saving;
+use super::*;
+
+fn want(play: &mut Play, at: &[&str], revision: u64) {
+    let (mut spec, uid) = (over(&THREE), play.record("east").unwrap().uid.unwrap());
+    spec["restore"] = json!({"mode": "Snapshot", "confirm": format!("{uid}/2"), "revision": revision});
+    play.apply(at, &spec);
+}
+
+fn untouched(play: &Play) -> bool {
+    THREE.iter().all(|name| play.running(name) == 1 && play.record(name).unwrap().epoch.0 == 1)
+}
+
+#[test]
+fn nothing_stops_without_the_data_a_last_backup_and_every_site() {
+    let mut play = saving();
+    want(&mut play, &THREE, 1 << 40);
+    play.keeps(60, untouched);
+    assert_eq!(play.reason("west"), Some(Code::SourceUnusable));
+    want(&mut play, &["east", "north"], 1);
+    play.keeps(60, untouched);
+    play.0.setup.unsaved = true;
+    want(&mut play, &THREE, 1);
+    play.keeps(60, untouched);
+    assert_eq!(play.reason("west"), Some(Code::BackupFailed));
+    play.apply(&THREE, &over(&THREE));
+    play.0.setup.unsaved = false;
+    play.keeps(120, untouched);
+    play.settle(3, 60);
+}
+
+#[test]
+fn it_ends_whenever_an_agent_is_restarted() {
+    for (after_ms, name) in (0..8_000).step_by(350).zip(THREE.iter().cycle()) {
+        let mut play = saving();
+        play.wait(20);
+        play.0.truth.disaster = true;
+        want(&mut play, &THREE, 1);
+        play.run(after_ms, |_| false);
+        play.restart(name);
+        play.until(120, |p| {
+            THREE.iter().all(|name| p.record(name).unwrap().seeded.is_some_and(|new| new.epoch.0 == 2))
+        });
+        play.settle(3, 120);
+    }
+}
