@@ -226,6 +226,29 @@ backups:
     # -- The size of each agent's volume. Every federation uses at most twice the quota of its etcd there, usually much less.
     # Fixed at the first start; to grow a volume, change its PersistentVolumeClaim.
     size: 10Gi
+    # -- A folder on the nodes instead of PersistentVolumes, such as /var/lib/quorate/agent. Each agent then needs a node of its own, and
+    # the namespace must admit the Pod Security level privileged. Fixed at the first start.
+    hostPath: ""
+  # The etcd of this Kubernetes cluster itself (docs/how-to/back-up-the-cluster.md). The defaults are those of kubeadm.
+  clusterEtcd:
+    # -- Whether each control-plane node backs it up to its own disk. The namespace must admit the Pod Security level privileged.
+    enabled: false
+    # -- The folder on each node.
+    hostPath: /var/lib/quorate/cluster-etcd
+    # -- The most that the backups take of that disk, in percent.
+    sharePercent: 10
+    # -- Public keys of age for which the backups are encrypted.
+    recipients: []
+    # -- The client URL of etcd in the network of the node.
+    endpoint: https://127.0.0.1:2379
+    # -- The files on the node with which a client connects. Nothing else of their folder is mounted.
+    tls: {cacert: /etc/kubernetes/pki/etcd/ca.crt, cert: /etc/kubernetes/pki/etcd/healthcheck-client.crt, key: /etc/kubernetes/pki/etcd/healthcheck-client.key}
+    # -- The label of the nodes that run etcd, with any value.
+    nodeLabel: node-role.kubernetes.io/control-plane
+    # -- The port of the metric, at the address of the node.
+    metricsPort: 2382
+    # -- The resources of each pod.
+    resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 768Mi}}
   # -- The Secret with the credentials for the stores that FederatedEtcds name (`spec.backup.store`), as environment variables:
   # AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT for S3, GOOGLE_SERVICE_ACCOUNT_KEY, AZURE_STORAGE_ACCOUNT_NAME
   # and AZURE_STORAGE_ACCOUNT_KEY. Empty = the identity of the ServiceAccount; Azure then needs the account in the URL

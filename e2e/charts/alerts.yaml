@@ -115,6 +115,13 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 29m}
       - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateBackupMissing"}', value: 1}]}
+  - name: QuorateClusterBackupOld fires
+    input_series:
+      - *agent
+      - {series: 'quorate_host_backup_age_seconds', values: 1+60x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 29m}
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateClusterBackupOld"}', value: 1}]}
   - name: QuoratePeerSilent fires
     input_series:
       - *agent

@@ -59,6 +59,27 @@ spec:
       hostAliases:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- if .Values.backups.storage.hostPath }}
+      initContainers:
+        # The kubelet creates the folder for root, and does not apply fsGroup to it.
+        - name: own-folder
+          image: {{ include "quorate.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [own-folder, /backups, {{ .Values.securityContext.runAsUser | default $ours.runAsUser | int64 | quote }}]
+          {{- with .Values.resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          securityContext:
+            runAsNonRoot: false
+            runAsUser: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL], add: [CHOWN, FOWNER]}
+          volumeMounts:
+            - name: backups
+              mountPath: /backups
+      {{- end }}
       containers:
         - name: agent
           image: {{ include "quorate.image" . }}
@@ -199,6 +220,12 @@ spec:
           configMap:
             name: {{ . }}
         {{- end }}
+        {{- with .Values.backups.storage.hostPath }}
+        - name: backups
+          hostPath:
+            path: {{ printf "%s/%s.%s" (trimSuffix "/" .) $.Release.Namespace $.Release.Name | quote }}
+            type: DirectoryOrCreate
+        {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -224,7 +251,14 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
+      {{- if .Values.backups.storage.hostPath }}
+      {{- /* The folder belongs to the node, so that whichever agent runs there next finds the backups. */}}
+      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "quorate.selectorLabels" . | fromYaml)) }}
+      {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+      {{- $affinity = mergeOverwrite $affinity (dict "podAntiAffinity" (dict $required (append (dig "podAntiAffinity" $required list $affinity) $term))) }}
+      {{- end }}
+      {{- with $affinity }}
       affinity:
         {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -232,6 +266,7 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+  {{- if not .Values.backups.storage.hostPath }}
   volumeClaimTemplates:
     - metadata:
         name: backups
@@ -245,3 +280,4 @@ spec:
         resources:
           requests:
             storage: {{ .Values.backups.storage.size }}
+  {{- end }}
