@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_harness::programs;
 use serde_json::{Value, json};
+use tokio::process::{Child, Command};
 
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh;
@@ -48,6 +50,14 @@ impl<'a> Bucket<'a> {
         home.kubectl(&["wait", "--for=condition=Ready", "pod/bucket", "-n", namespace(), "--timeout=120s"])
             .await?;
         Ok(Self { home, address })
+    }
+
+    /// Starts it beside the clusters, so that it outlives them. It ends when the process is dropped.
+    pub(crate) fn outside(home: &'a Cluster) -> Result<(Self, Child)> {
+        let (address, mut server) =
+            ("10.99.0.1:19000".to_owned(), Command::new(programs::built("gofakes3")?.join("gofakes3")));
+        server.args(["-quiet", "-backend", "memory", "-initialbucket", "backups", "-host", &address]);
+        Ok((Self { home, address }, server.kill_on_drop(true).spawn()?))
     }
 
     /// What its clients need.

@@ -147,7 +147,8 @@ switch_on() {
     launch_in_node $node node-$node unshare --mount --pid --fork --kill-child "$here/node.sh" "$dir" $node
   done
   # Not on etcd's default ports, which a pod in its node's network may need. No fsync: no machine loses its power here.
-  launch_in_node 1 etcd "$etcd/etcd" --name "$name" --data-dir "$dir/etcd" --listen-client-urls http://127.0.0.1:12379 \
+  launch_in_node 1 etcd "$etcd/etcd" --name "$name" --data-dir "$dir/etcd" --listen-client-urls http://127.0.0.1:12379,https://127.0.0.1:12381 \
+    --cert-file "$dir/pki/apiserver.crt" --key-file "$dir/pki/apiserver.key" --trusted-ca-file "$dir/pki/ca.crt" \
     --advertise-client-urls http://127.0.0.1:12379 --listen-peer-urls http://127.0.0.1:12380 \
     --initial-advertise-peer-urls http://127.0.0.1:12380 --initial-cluster "$name=http://127.0.0.1:12380" \
     --unsafe-no-fsync --log-level warn

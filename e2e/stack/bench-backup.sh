@@ -6,7 +6,7 @@
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-"$stack/setup.sh" build >/dev/null
+"$stack/setup.sh" build network >/dev/null
 cd "$root"
 say "bench-backup: building"
 quorate=${QUORATE_BIN:-$("$stack/static.sh")}

@@ -10,7 +10,7 @@ source "$(dirname "$0")/lib.sh"
 # libprotobuf-dev holds google/protobuf/*.proto, which etcd's protocols import.
 packages=(gcc libc6-dev protobuf-compiler libprotobuf-dev)
 # Tests create networks with faults, clocks that jump, and programs that are killed at each step.
-network_packages=(iproute2 iptables util-linux faketime strace curl openssl python3 zstd)
+network_packages=(iproute2 iptables util-linux faketime strace curl openssl python3 zstd age)
 # The nodes of e2e/kubernetes: a container runtime, and what kubelet and kube-proxy call.
 cluster_packages=(containerd runc containernetworking-plugins iproute2 iptables conntrack socat ethtool kmod util-linux openssl)
 # What the commands of docs/how-to call there; `script` of bsdutils gives them a terminal.
@@ -40,7 +40,7 @@ missing_for_build() { # what is missing, one a line
 
 missing_for_network() {
   local program
-  for program in ip iptables nsenter unshare faketime strace curl openssl python3 zstd; do
+  for program in ip iptables nsenter unshare faketime strace curl openssl python3 zstd age; do
     have "$program" || echo "$program"
   done
 }

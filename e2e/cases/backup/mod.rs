@@ -4,10 +4,13 @@ mod audit;
 mod automatic;
 mod bucket;
 mod busy;
+mod encryption;
 mod history;
 mod large;
 mod leases;
+mod past;
 mod recovery;
+mod source;
 
 use quorate_harness::case::Cases;
 
@@ -20,4 +23,7 @@ pub(crate) const CASES: &[Cases] = &[
     large::CASES,
     leases::CASES,
     recovery::CASES,
+    past::CASES,
+    source::CASES,
+    encryption::CASES,
 ];

@@ -5,6 +5,7 @@ mod healing;
 mod patroni;
 mod prefixes;
 mod server;
+pub(super) mod undo;
 mod user;
 
 use std::collections::BTreeMap;

@@ -18,6 +18,7 @@ mod losses;
 mod lost_site;
 mod maintenance;
 mod objects;
+mod past;
 mod platform;
 mod rights;
 mod tenants;
@@ -52,6 +53,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
         gateway::CASES,
         gitops::CASES,
         install::CASES,
+        past::CASES,
     ];
     files.into_iter().flatten()
 }

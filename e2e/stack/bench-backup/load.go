@@ -27,6 +27,9 @@ import (
 // Each value is about as large as a small object of Kubernetes.
 const valueSize = 1_900
 
+// The thousand keys whose difference is read.
+const prefix = "/registry/pods/0001"
+
 // Incremental backups are split at this size before compression, as etcd-backup-restore does.
 const deltaSize = 100 << 20
 
@@ -41,6 +44,8 @@ type living struct {
 	etcd     *embed.Etcd
 	endpoint string
 	hash     uint32
+	// The revision in the middle of the changes.
+	middle int64
 }
 
 func (l living) close() { l.etcd.Close() }
@@ -83,7 +88,7 @@ func value(random *rand.Rand) string {
 }
 
 // load fills an etcd while both sides follow it.
-func load(folder, ours, theirs string) living {
+func load(folder, ours, theirs, recipient string) living {
 	etcd, client := start(folder, "24810")
 	ctx, endpoint := context.Background(), client.Endpoints()[0]
 	keys, random := *base<<20/(valueSize+150), rand.New(rand.NewPCG(1, 2))
@@ -97,17 +102,10 @@ func load(folder, ours, theirs string) living {
 		check(err, "write the base")
 	}
 
-	for _, path := range []string{ours, theirs, filepath.Join(*root, "saved")} {
+	for _, path := range []string{ours, theirs, filepath.Join(*root, "saved"), filepath.Join(*root, "encrypted")} {
 		check(os.MkdirAll(path, 0o700), "make a folder")
 	}
-	follow := exec.Command(*quorate, "snapshot", "follow", ours, "--endpoint", endpoint, "--every", "10", "--hash-each", "1")
-	follow.Stderr = os.Stderr
-	said, err := follow.StdoutPipe()
-	check(err, "follow")
-	check(follow.Start(), "follow")
-	lines := bufio.NewScanner(said)
-	lines.Buffer(nil, 1<<20)
-	lines.Scan()
+	plain, encrypted := follow(ours, endpoint), follow(filepath.Join(*root, "encrypted"), endpoint, "--recipient", recipient)
 	status, err := client.Status(ctx, endpoint)
 	check(err, "ask the etcd")
 	stream, err := client.Snapshot(ctx)
@@ -134,26 +132,59 @@ func load(folder, ours, theirs string) living {
 	}
 	writers.Wait()
 	<-written
-	for lines.Scan() {
-		var entry struct {
-			Segment struct {
-				LastRev string `json:"last_rev"`
-			}
-		}
-		check(json.Unmarshal(lines.Bytes(), &entry), "what follow said")
-		if entry.Segment.LastRev == fmt.Sprint(last) {
-			break
-		}
-	}
-	check(follow.Process.Signal(syscall.SIGINT), "end follow")
-	go func() {
-		for lines.Scan() {
-		}
-	}()
-	check(follow.Wait(), "follow")
+	plain(last)
+	encrypted(last)
 	hash, err := client.HashKV(ctx, endpoint, 0)
 	check(err, "ask for the hash")
-	return living{etcd, endpoint, hash.Hash}
+	return living{etcd, endpoint, hash.Hash, last - int64(*revisions)/2}
+}
+
+// follow returns when the full snapshot is made. Its result waits for a revision, and ends the backup.
+func follow(folder, endpoint string, flags ...string) func(last int64) {
+	follow := exec.Command(*quorate, append([]string{"snapshot", "follow", folder, "--endpoint", endpoint, "--every", "10", "--hash-each", "1"}, flags...)...)
+	follow.Stderr = os.Stderr
+	said, err := follow.StdoutPipe()
+	check(err, "follow")
+	check(follow.Start(), "follow")
+	lines := bufio.NewScanner(said)
+	lines.Buffer(nil, 1<<20)
+	lines.Scan()
+	return func(last int64) {
+		for lines.Scan() {
+			var entry struct {
+				Segment struct {
+					LastRev string `json:"last_rev"`
+				}
+			}
+			check(json.Unmarshal(lines.Bytes(), &entry), "what follow said")
+			if entry.Segment.LastRev == fmt.Sprint(last) {
+				break
+			}
+		}
+		check(follow.Process.Signal(syscall.SIGINT), "end follow")
+		go func() {
+			for lines.Scan() {
+			}
+		}()
+		check(follow.Wait(), "follow")
+	}
+}
+
+// changed starts an etcd on restored data, and counts the keys of the prefix that differ from those at a revision.
+func changed(folder string, revision int64) (count int) {
+	etcd, client := start(folder, "24820")
+	defer etcd.Close()
+	defer client.Close()
+	then, err := client.Get(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithRev(revision))
+	check(err, "read the earlier keys")
+	now, err := client.Get(context.Background(), prefix, clientv3.WithPrefix())
+	check(err, "read the keys")
+	for at, key := range now.Kvs {
+		if !bytes.Equal(key.Value, then.Kvs[at].Value) {
+			count++
+		}
+	}
+	return count
 }
 
 // write stores the changes from one revision to another as etcd-backup-restore does.

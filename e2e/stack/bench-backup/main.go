@@ -133,7 +133,11 @@ func main() {
 		return
 	}
 	path := func(names ...string) string { return filepath.Join(append([]string{*root}, names...)...) }
-	live := load(path("live"), path("ours"), path("theirs", "v2"))
+	check(exec.Command("age-keygen", "-o", path("key")).Run(), "make a key")
+	public, err := exec.Command("age-keygen", "-y", path("key")).Output()
+	check(err, "read the key")
+	recipient := strings.TrimSpace(string(public))
+	live := load(path("live"), path("ours"), path("theirs", "v2"), recipient)
 	defer live.close()
 
 	hash := func(file string) (found struct {
@@ -146,11 +150,25 @@ func main() {
 	}
 	// The sides alternate, so that other load on the machine affects both.
 	restore, compact, full := pair{name: "restore"}, pair{name: "compact"}, pair{name: "full"}
-	sent := []cost{}
+	sent, diff, encrypted := []cost{}, pair{name: "diff"}, map[string][]cost{}
 	same := true
 	for run := range *runs {
+		var difference struct{ Keys []any }
+		counted := 0
 		ours := func() {
-			used, _ := measured(*quorate, "snapshot", "restore", path("ours"), "--data-dir", path("a"), "--bump-revision", "0")
+			withKey := func(name string, args ...string) {
+				used, _ := measured(*quorate, append([]string{"snapshot"}, args...)...)
+				encrypted[name] = append(encrypted[name], used)
+			}
+			withKey("restore", "restore", path("encrypted"), "--identity", path("key"), "--data-dir", path("a"), "--bump-revision", "0")
+			same = same && hash(path("a", "member", "snap", "db")).HashKV == live.hash
+			withKey("compact", "compact", path("encrypted"), "--identity", path("key"), path("a", "a.qseg"), "--keep-from", "latest")
+			withKey("full", "save", path("a"), "--recipient", recipient, "--endpoint", live.endpoint, "--data-dir", path("live"))
+			check(os.RemoveAll(path("a")), "remove")
+			used, output := measured(*quorate, "snapshot", "diff", path("ours"), "--prefix", prefix, "--revision", fmt.Sprint(live.middle), "-o", "json")
+			check(json.Unmarshal(output, &difference), "read the difference")
+			diff.ours = append(diff.ours, used)
+			used, _ = measured(*quorate, "snapshot", "restore", path("ours"), "--data-dir", path("a"), "--bump-revision", "0")
 			restore.ours = append(restore.ours, used)
 			same = same && hash(path("a", "member", "snap", "db")).HashKV == live.hash
 			used, _ = measured(*quorate, "snapshot", "compact", path("ours"), path("a.qseg"), "--keep-from", "latest")
@@ -170,6 +188,9 @@ func main() {
 			used, _ := measured(*etcdbrctl, append([]string{"restore", "--data-dir", path("b")}, replay...)...)
 			restore.theirs = append(restore.theirs, used)
 			same = same && hash(path("b", "member", "snap", "db")).HashKV == live.hash
+			begin := time.Now()
+			counted = changed(path("b"), live.middle)
+			diff.theirs = append(diff.theirs, cost{Wall: used.Wall + time.Since(begin).Seconds()})
 			before := list(path("theirs", "v2"))
 			used, _ = measured(*etcdbrctl, append([]string{"compact", "--data-dir", path("c"), "--metrics-scrape-wait-duration", "0s"}, replay...)...)
 			compact.theirs = append(compact.theirs, used)
@@ -191,13 +212,13 @@ func main() {
 			ours()
 		}
 		// Both compacted backups have the same content.
-		same = same && hash(path("a.qseg")) == hash(compacted)
+		same = same && hash(path("a.qseg")) == hash(compacted) && counted > 0 && counted == len(difference.Keys)
 		check(os.Remove(compacted), "remove")
 		for _, name := range []string{"a", "a.qseg", "saved", "b", "c", "full"} {
 			check(os.RemoveAll(path(name)), "remove")
 		}
 		check(os.Mkdir(path("saved"), 0o700), "make a folder")
-		for _, pair := range []pair{restore, compact, full} {
+		for _, pair := range []pair{restore, compact, full, diff} {
 			fmt.Fprintf(os.Stderr, "run %d %s: ours %.1f, theirs %.1f (s, s CPU, MiB)\n", run+1, pair.name,
 				pair.ours[run], pair.theirs[run])
 		}
@@ -212,6 +233,7 @@ func main() {
 		memory := func(c cost) float64 { return c.Memory }
 		ratio := func(of func(cost) float64) float64 { return round(median(pair.theirs, of) / median(pair.ours, of)) }
 		result[pair.name+"_x"], result[pair.name+"_cpu_x"] = ratio(wall), ratio(cpu)
+		result[pair.name+"_encrypted_x"] = round(median(encrypted[pair.name], wall) / median(pair.ours, wall))
 		if pair.name == "full" {
 			result["full_memory_mib"] = round(median(pair.ours, memory))
 		} else {
@@ -225,6 +247,8 @@ func main() {
 	// Without access to etcd's own file, etcd's speed is the limit.
 	wall := func(c cost) float64 { return c.Wall }
 	result["full_sent_x"] = round(median(full.theirs, wall) / median(sent, wall))
+	result["diff_x"] = round(median(diff.theirs, wall) / median(diff.ours, wall))
+	result["diff_memory_mib"] = round(median(diff.ours, func(c cost) float64 { return c.Memory }))
 	line, err := json.Marshal(result)
 	check(err, "write the result")
 	fmt.Println(string(line))
