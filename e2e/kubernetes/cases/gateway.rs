@@ -113,9 +113,7 @@ async fn fall_back(clusters: &[Cluster], traefiks: &mut [Traefik], writes: &Writ
         west.kubectl(&["delete", "pod", &pod, "-n", SYSTEM, "--grace-period=1"]).await?;
     }
     writes.go_on().await?;
-    let scale =
-        async |replicas| east.kubectl(&["scale", "statefulsets", "--all", "-n", namespace(), replicas]).await;
-    scale("--replicas=0").await?;
+    east.kubectl(&["scale", "statefulsets", "--all", "-n", namespace(), "--replicas=0"]).await?;
     until("the end of the members", SOON, async || {
         Ok(east.names(namespace(), "pod", "").await?.is_empty().then_some(()))
     })
@@ -126,7 +124,20 @@ async fn fall_back(clusters: &[Cluster], traefiks: &mut [Traefik], writes: &Writ
             application::put(cluster, name, &cluster.name).await?;
         }
     }
-    scale("--replicas=1").await.map(drop)
+    // On two processors, ten members and six agents that start at once miss the deadline for the agents.
+    for set in NAMES.map(|name| format!("statefulset/{name}-east-0")) {
+        east.kubectl(&["scale", &set, "-n", namespace(), "--replicas=1"]).await?;
+        east.kubectl(&[
+            "wait",
+            &set,
+            "-n",
+            namespace(),
+            "--for=jsonpath={.status.readyReplicas}=1",
+            "--timeout=180s",
+        ])
+        .await?;
+    }
+    Ok(())
 }
 
 /// The gateway of `east` passes the names of its agent and members through, and no other one.

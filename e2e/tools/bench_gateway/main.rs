@@ -40,6 +40,9 @@ struct Options {
     /// How much data a snapshot has
     #[arg(long, default_value_t = 256)]
     mib: usize,
+    /// Seconds before each snapshot. A virtual machine gives free memory back to its host, and pays for getting it again
+    #[arg(long, default_value_t = 0)]
+    pause: u64,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -68,10 +71,20 @@ async fn main() -> Result<()> {
     for key in 0..options.mib {
         leader.put(&key.to_string(), vec![1; 1 << 20]).await?;
     }
+    let proxies =
+        || ["gateway", "haproxy"].map(|name| cpu_ms(&options.folder.join("pids").join(name)).unwrap_or(0));
+    let before = proxies();
     let snapshots =
         in_turn(options.snapshots, async |way| snapshot(&options, &leader, WAYS[way].2).await).await?;
 
     let mut figures = Map::new();
+    eprintln!("direct, gateway, HAProxy: {snapshots:.2?}");
+    for (((prefix, ..), before), after) in WAYS[1..].iter().zip(before).zip(proxies()) {
+        figures.insert(
+            format!("{prefix}snapshot_cpu_ms"),
+            json!((after - before).checked_div(options.snapshots)),
+        );
+    }
     for (way, (prefix, ..)) in WAYS.iter().enumerate() {
         let percentile = |all: &[Duration], percent: usize| {
             all.get(all.len() * percent / 100).copied().context("nothing was measured")
@@ -109,6 +122,7 @@ async fn in_turn(
 
 /// How long the leader needs to send its database to a new learner, by its own metric. The learner has no disk to wait for.
 async fn snapshot(options: &Options, leader: &EtcdClient, port: u16) -> Result<Duration> {
+    tokio::time::sleep(Duration::from_secs(options.pause)).await;
     let folder = tempfile::tempdir_in("/dev/shm")?;
     let (id, _) =
         retry(async || Ok(leader.member_add_learner(&format!("https://m1.default.svc:{port}")).await?))
@@ -157,10 +171,24 @@ async fn retry<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
     }
 }
 
+fn of_process(pid_file: &Path, file: &str) -> Result<String> {
+    let pid = fs::read_to_string(pid_file)?;
+    Ok(fs::read_to_string(format!("/proc/{}/{file}", pid.split(' ').next().unwrap_or_default()))?)
+}
+
+/// The processor time of the process that a file names, in the kernel and outside.
+fn cpu_ms(pid_file: &Path) -> Result<usize> {
+    of_process(pid_file, "stat")?
+        .split(' ')
+        .skip(13)
+        .take(2)
+        .map(|ticks| Ok(ticks.parse::<usize>()? * 10))
+        .sum()
+}
+
 /// The peak of the resident memory of the process that a file names.
 fn rss_mib(pid_file: &Path) -> Result<f64> {
-    let pid = fs::read_to_string(pid_file)?;
-    let status = fs::read_to_string(format!("/proc/{}/status", pid.split(' ').next().unwrap_or_default()))?;
+    let status = of_process(pid_file, "status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no VmHWM")?;
     Ok((line.trim().trim_end_matches(" kB").parse::<f64>()? / 102.4).round() / 10.0)
 }

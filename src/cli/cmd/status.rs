@@ -274,7 +274,13 @@ fn tolerates_short(status: &Status) -> String {
     if now.can_lose_members == 0 {
         return "nothing".to_owned();
     }
-    format!("{}, {}", count(now.can_lose_members, "member"), count(now.can_lose_clusters.len(), "cluster"))
+    let members = count(now.can_lose_members, "member");
+    let mut voters = status.members.iter().filter(|member| member.role == "voter");
+    match now.can_lose_clusters.as_slice() {
+        [] => members,
+        names if voters.all(|voter| names.contains(&voter.site)) => format!("{members}, any one cluster"),
+        names => format!("{members}, cluster {}", names.join(" or ")),
+    }
 }
 
 /// One federation in full.
