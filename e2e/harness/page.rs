@@ -20,7 +20,9 @@ pub enum Runner {
     ThreeHosts,
     /// `e2e/cases/remedies/lost_site.rs`.
     LostMachine,
-    /// `e2e/kubernetes/cases/how_to.rs`, `install.rs`, `lost_site.rs` and `tenants.rs`.
+    /// `e2e/cases/backup/past.rs` and `encryption.rs`.
+    Backups,
+    /// `e2e/kubernetes/cases/how_to.rs`, `install.rs`, `lost_site.rs`, `past.rs` and `tenants.rs`.
     Kubernetes,
 }
 
@@ -48,6 +50,16 @@ pub fn commands(page: &str, runner: Runner) -> Result<Vec<Line>> {
     Ok(own)
 }
 
+/// Like [`commands`], with the names and paths of the test. Fails if the page has more commands, or lacks one of the texts.
+pub fn adapted<const N: usize>(page: &str, runner: Runner, texts: &[(&str, &str)]) -> Result<[String; N]> {
+    let mut lines: Vec<_> = commands(page, runner)?.into_iter().map(|line| line.command).collect();
+    for (example, own) in texts {
+        ensure!(lines.iter().any(|line| line.contains(example)), "no command of {page} has `{example}`");
+        lines = lines.iter().map(|line| line.replace(example, own)).collect();
+    }
+    lines.try_into().ok().with_context(|| format!("{page} does not have {N} commands for {runner:?}"))
+}
+
 fn runner_of(page: &str, line: &Line) -> Result<Runner> {
     let in_cluster = line.command.starts_with("kubectl ") || line.command.starts_with("curl ");
     Ok(match (page, line.section.as_str()) {
@@ -62,8 +74,18 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
             | "rotate-certificates.md",
             _,
         ) => Runner::Planned,
+        ("go-back.md" | "encrypt-backups.md", _) if !in_cluster => Runner::Backups,
         ("replace-a-lost-site.md", "On Kubernetes")
-        | ("isolate.md" | "quick-start.md" | "mesh.md" | "gitops.md", _) => Runner::Kubernetes,
+        | (
+            "go-back.md"
+            | "encrypt-backups.md"
+            | "back-up-the-cluster.md"
+            | "isolate.md"
+            | "quick-start.md"
+            | "mesh.md"
+            | "gitops.md",
+            _,
+        ) => Runner::Kubernetes,
         ("replace-a-lost-site.md", "On machines") => Runner::LostMachine,
         ("adopt.md", _) => Runner::Adoption,
         ("back-up-any-etcd.md", "Three hosts at once") => Runner::ThreeHosts,

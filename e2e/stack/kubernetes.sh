@@ -30,6 +30,7 @@ missing=$(unmatched "$names" "$@")
 [[ -n $names && -z $missing ]] || die "kubernetes: no case matches: ${missing:-$*}"
 partial=${1:+--partial} suite=kubernetes${QUORATE_SLICE:+-slice}
 ! grep -q '::patroni_' <<<"$names" || "$stack/patroni.sh" --install
+! grep -q '::past::' <<<"$names" || "$stack/setup.sh" network >/dev/null
 ! grep -q '::gitops::' <<<"$names" || "$stack/build.sh" gitops >/dev/null
 ! grep -q '_traefik' <<<"$names" || "$stack/third-party.sh" traefik >/dev/null
 

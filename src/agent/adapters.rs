@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use quorate_core::controller::{Loaded, RemoteMembers, Serving, Supervised};
 use quorate_core::federation::member::{Grant, OutsideMark};
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
-use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
+use quorate_core::id::{PeerUrl, Revision, SiteName, Slot, Uid};
 use quorate_core::intent::record::Record;
 use quorate_core::reason::Reason;
 use quorate_link::pki::{Announced, SitePki};
@@ -78,9 +78,9 @@ pub trait Runtime: Send + Sync + 'static {
     fn autoscaled(&self) -> bool {
         false
     }
-    /// Whether the first member starts with data that the owner of the federation names, although the spec has no restore.
-    fn supplies_data(&self) -> impl Future<Output = bool> + Send {
-        async { false }
+    /// The revision that `spec.bootstrap.from` has to reach, if the owner of the federation has approved that backup.
+    fn supplies_data(&self) -> impl Future<Output = Option<Revision>> + Send {
+        async { None }
     }
     /// The subfolder of a slot's folder with its certificates.
     fn certificates(&self) -> &'static str {

@@ -213,6 +213,7 @@ fn own((entry, segment): (&Entry, &Segment)) -> Listed {
         size: *size,
         hash: hashkv.map(Into::into),
         oldest: (*first_rev == 0).then(|| segment.compact_rev.max(1).cast_unsigned()),
+        users: segment.auth_rev,
         recipients: segment.recipients.clone(),
     }
 }

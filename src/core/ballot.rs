@@ -139,7 +139,9 @@ pub fn next(s: Situation<'_>) -> BallotMove {
         }
     }
     match &s.record.vote {
-        Some(ballot) if current(s, ballot, &sites) => voted(s, ballot),
+        Some(ballot) if current(s, ballot, &sites) && !staging::needs_another_seed(s, ballot) => {
+            voted(s, ballot)
+        }
         // With its source at hand, the restore begins again in the next epoch.
         Some(ballot)
             if ballot.restore.is_some()

@@ -355,7 +355,7 @@ codes! {
         "decide which data to keep: quorate recover --from snapshot goes back to the backups, --from survivors keeps what etcd has now";
     /// The backups are encrypted, and no reachable site has a private key for them.
     BackupKeyMissing, Some(Rule::I19), "site {site} cannot read the newest backup without the private key of {place}",
-        "put that key into the Secret that spec.backup.encryption.identitySecret names, in at least one cluster";
+        "put that key into the Secret that spec.backup.encryption.identitySecret names, in at least one cluster with a member";
     /// No site can build the data that `spec.bootstrap.from` or `spec.restore` names.
     SourceUnusable, Some(Rule::I20), "site {site} cannot prepare the data for the first member: {place}",
         "repair what the message names, or correct spec.bootstrap.from or spec.restore in every cluster";

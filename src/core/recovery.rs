@@ -276,6 +276,9 @@ pub(crate) fn permits(record: &Record, ballot: &Ballot, me: &SiteName) -> Result
             || record.seeded.is_none() && record.vote.as_ref().is_some_and(|vote| vote.restore.is_some());
         return if unfinished { Err(Reason::new(Code::RestoreUnfinished).site(me)) } else { Ok(()) };
     }
+    if ballot.spec.restore.as_ref().is_some_and(|restore| restore.confirm.uid != ballot.uid) {
+        return Err(Reason::new(Code::RestoreOther).site(me));
+    }
     if !fenced(record) {
         return refused(me);
     }

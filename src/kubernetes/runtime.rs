@@ -27,7 +27,7 @@ use quorate_api::config::{ClientScope, Kubernetes, everywhere};
 use quorate_core::controller::{RemoteMembers, Serving, Supervised};
 use quorate_core::federation::member::Grant;
 use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
-use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, Uid};
+use quorate_core::id::{FederationKey, PeerUrl, Revision, SiteName, Slot, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::causes::chain;
 use quorate_link::durable;
@@ -556,9 +556,10 @@ impl Runtime for KubernetesRuntime {
         true
     }
 
-    async fn supplies_data(&self) -> bool {
+    async fn supplies_data(&self) -> Option<Revision> {
         let described = self.shared.member_objects.described(&self.shared.federation).await;
-        described.is_ok_and(|described| described.initial.is_some_and(|initial| initial != names::SPENT))
+        let initial: serde_json::Value = serde_json::from_str(&described.ok()?.initial?).ok()?;
+        initial["revision"].as_i64().map(Revision)
     }
 
     /// Older supervisors move their clients to other members only when their pod ends. A single member has no other one.

@@ -141,11 +141,11 @@ impl Truth {
     }
 
     /// Checks `i11` before a directory is archived: not that of a listed, intact voter of a running cluster.
-    pub fn note_archive(&mut self, cluster: &Cluster, at: At, attested: bool) {
+    pub fn note_archive(&mut self, cluster: &Cluster, at: At, permitted: bool) {
         let node = &cluster.nodes[at];
         let listed = cluster.true_leader().is_some_and(|leader| cluster.nodes[leader].conf().is_voter(at));
         if listed
-            && !attested
+            && !permitted
             && node.disk
             && !node.behind
             && !node.conf().gone.contains(&node.id)

@@ -26,6 +26,8 @@ pub struct Listed {
     pub hash: Option<HashKv>,
     /// The oldest revision in the history that a full snapshot contains, if that is known.
     pub oldest: Option<u64>,
+    /// etcd's auth revision at its end; 0 if unknown.
+    pub users: u64,
     /// The public keys for which it is encrypted.
     pub recipients: Vec<String>,
 }
@@ -105,6 +107,8 @@ pub fn plans(files: &[Listed], restore_point: RestorePoint) -> Vec<Plan<'_>> {
         if let Some(full) = later {
             plans.retain(|plan| plan.end() >= until);
             plans.push(Plan { full, deltas: Vec::new() });
+            // A set gets the keys for a while after a change of users, which only the next one has.
+            plans.sort_by_key(|plan| plan.deltas.iter().any(|file| file.users > plan.full.users));
         }
     }
     plans

@@ -83,6 +83,10 @@ pub fn retire(
             });
         let whole =
             changes_since.map_or(whole, |since| !repeated && next.is_none_or(|next| next.created > since));
+        // A rollback can be taken back for a day, however few changes are kept otherwise.
+        let whole = whole
+            || matches!(keep, Keep::Tiered(now) | Keep::Within(now, _)
+            if changes_since.is_some() && next.is_some_and(|next| next.epoch > chain.epoch && now - next.created < DAY));
         if number < safe && !whole {
             let old = chain.segments.iter().filter(|segment| !full || segment.kind != Kind::Full);
             gone.extend(old.map(|segment| segment.id.as_str()));

@@ -1,5 +1,8 @@
 {{- $own := .Values.backups.clusterEtcd | default dict }}
 {{- if $own.enabled }}
+{{- if not (and $own.hostPath $own.endpoint $own.sharePercent $own.nodeLabel $own.metricsPort) }}
+{{- fail "backups.clusterEtcd lacks its defaults: use --reset-then-reuse-values instead of --reuse-values" }}
+{{- end }}
 {{- $name := printf "%s-cluster-etcd" (include "quorate.fullname" .) }}
 {{- $selector := dict "app.kubernetes.io/name" (printf "%s-cluster-etcd" (include "quorate.name" .)) "app.kubernetes.io/instance" .Release.Name }}
 {{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}

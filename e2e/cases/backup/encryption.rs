@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
+use quorate_harness::page::{self, Runner};
 use quorate_harness::sites::THREE;
 
 use crate::support::lab::Lab;
@@ -46,8 +47,20 @@ fn rotation(minor: Minor) -> Result<Outcome> {
     operate(minor, &THREE, async |operator| {
         let (store, keys) =
             (operator.aside("east")?, operator.site("west")?.state().join("credentials/demo.keys.key"));
+        let documented = |key: &str, file: &str| {
+            let (database, etcdutl) = (format!("{restored}.db"), etcdutl.display().to_string());
+            let texts = [
+                ("etcdutl", etcdutl.as_str()),
+                ("main.db", &database),
+                ("/var/lib/etcd", &restored),
+                ("main.key", key),
+                ("FILE.qseg", file),
+            ];
+            page::adapted("encrypt-backups.md", Runner::Backups, &texts)
+        };
         let encrypt = |key: &str| {
-            let public = shell(&format!("age-keygen -o {key} && age-keygen -y {key}"))?;
+            let [generate, _, _] = documented(key, "")?;
+            let public = shell(&format!("{generate} && age-keygen -y {key}"))?;
             let encryption = format!("encryption: {{recipients: [{public}], identitySecret: keys}}");
             let backup = format!(
                 "backup: {{store: 'file://{}', changesIntervalSeconds: 10, {encryption}}}",
@@ -85,10 +98,7 @@ fn rotation(minor: Minor) -> Result<Outcome> {
             ))?;
             ensure!(!all.contains(SECRET), "{} shows the value", folder.display());
         }
-        shell(&format!(
-            "age -d -i {new} {full} | zstd -dc > {restored}.db && {} snapshot restore {restored}.db --data-dir {restored}",
-            etcdutl.display()
-        ))?;
+        shell(&documented(&new, &full)?[1..].join(" && "))?;
         let value = operator
             .run("east", &["snapshot", "get", &format!("{restored}/member/snap/db"), "secret/1"])
             .await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
+use quorate_harness::page::{self, Runner};
 use quorate_harness::sites::{FEDERATION, THREE};
 use quorate_link::clock::Clock;
 use quorate_link::etcd::history::WatchMessage;
@@ -94,14 +95,29 @@ fn seconds(minor: Minor) -> Result<Outcome> {
     })
 }
 
-async fn inspected(operator: &Operator, at: &str) -> Result<()> {
-    operator.save().await?;
+async fn inspected(operator: &Operator, at: &str, revision: i64) -> Result<()> {
     let folder = operator.backup_folder("east")?.display().to_string();
-    let diff = operator.json("east", &["snapshot", "diff", &folder, "--prefix=a/", at]).await?;
+    let to = quiet_moment().await.replace("--at", "--to");
+    operator.fill("c", 1).await?;
+    operator.save().await?;
+    let texts = [
+        ("s3://backups/main", folder.as_str()),
+        ("/registry/namespaces/shop", "a/0"),
+        ("/registry/configmaps/shop/", "b/"),
+        ("/registry/", "a/"),
+        ("/service/db/config --revision 4711 > config.json", &format!("a/1 --revision {revision}")),
+        ("--at 8:00", at),
+        ("--to 8:15", &to),
+    ];
+    let lines = page::adapted("go-back.md", Runner::Backups, &texts)?;
+    let [diff, history, keys, get] = lines.each_ref().map(|line| line.split(' ').skip(1).collect::<Vec<_>>());
+    let diff = operator.json("east", &diff).await?;
     ensure!(column(&diff, "change") == ["deleted", "changed", "deleted", "created"], "{diff}");
-    let value = operator.run("east", &["snapshot", "get", &folder, "a/1", at]).await?;
+    let keys = operator.json("east", &keys).await?;
+    ensure!(column(&keys, "key") == ["b/0", "b/1"], "{keys}");
+    let value = operator.run("east", &get).await?;
     ensure!(value.stdout == b"a", "{value:?}");
-    let history = operator.json("east", &["snapshot", "history", &folder, "a/0"]).await?;
+    let history = operator.json("east", &history).await?;
     ensure!(
         column(&history, "deleted") == [false, true] && history["keys"][1]["seen"].is_string(),
         "{history}"
@@ -123,7 +139,7 @@ fn undo(minor: Minor) -> Result<Outcome> {
         for n in 0..10 {
             client.put(&format!("a/large{n}"), vec![n; 1 << 20]).await?;
         }
-        let at = quiet_moment().await;
+        let (at, revision) = (quiet_moment().await, client.barrier().await?);
         for line in ["del a/0", "put a/1 other", "del a/lock", "put a/new v", "del b/0"] {
             operator.ctl("east", &line.split(' ').collect::<Vec<_>>()).await?;
         }
@@ -133,7 +149,6 @@ fn undo(minor: Minor) -> Result<Outcome> {
         };
         let planned = counts(&["--dry-run"]).await?;
         ensure!(planned == json!({"create": 1, "revert": 1, "keepNew": 1, "skipLease": 1}), "{planned}");
-        inspected(operator, &at).await?;
         operator.refused(&undo, "--yes").await?;
         operator
             .refused(&["undo", "--prefix=a/", "--at=2h ago", "--yes"], "the nearest later one is revision")
@@ -144,6 +159,7 @@ fn undo(minor: Minor) -> Result<Outcome> {
             "a changed key is written"
         );
         ensure!(client.barrier().await? == before, "something was written");
+        inspected(operator, &at, revision).await?;
 
         ensure!(counts(&["--yes"]).await? == planned, "other writes than planned");
         ensure!(

@@ -1463,6 +1463,15 @@ spec:
             summary: etcd {{ $labels.federation }} is not backed up
             description: For 30 minutes {{ $labels.federation }} has had no new backup, or too few clusters hold a copy. Its condition BackupReady contains the reason.
             runbook_url: https://runbooks.example.com/quorate/alerts/backup-missing.md
+        - alert: QuorateClusterBackupOld
+          expr: quorate_host_backup_age_seconds > 900 or up{job=~".*-cluster-etcd"} == 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: The etcd of this Kubernetes cluster is not backed up at {{ $labels.instance }}
+            description: The pod {{ $labels.pod }} has no recent backup, or does not answer. Its log contains the reason.
+            runbook_url: https://runbooks.example.com/quorate/alerts/cluster-backup-old.md
         - alert: QuoratePeerSilent
           expr: quorate_peer_age_seconds > 60
           for: 5m

@@ -1,9 +1,11 @@
 //! New etcds from backups: after the loss of all clusters, as a clone, and for a Kubernetes cluster itself.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture, try_join_all};
+use quorate_harness::page::{self, Runner};
 use quorate_link::etcd::EtcdClient;
 use serde_json::{Value, json};
 
@@ -42,7 +44,10 @@ fn outlives(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         let key = vec![("QUORATE_AGE_IDENTITIES", std::fs::read_to_string(folder.path().join("key"))?)];
         let secrets = async || {
             try_join_all(clusters.iter().map(|cluster| bucket::secret(cluster, namespace(), "bucket", bucket.environment()))).await?;
-            bucket::secret(&clusters[1], namespace(), "keys", key.clone()).await
+            let (file, own) = (folder.path().join("key").display().to_string(), format!("-n {}", namespace()));
+            let texts = [("main-backup-key", "keys"), ("-n etcd", &own), ("main.key", &file)];
+            let [create] = page::adapted("encrypt-backups.md", Runner::Kubernetes, &texts)?;
+            clusters[1].kubectl(&create.split(' ').skip(1).collect::<Vec<_>>()).await
         };
         let read = async |command: &str, uid: &Value| {
             let of = uid.as_str().map(|uid| format!("--of={uid}"));
@@ -92,6 +97,23 @@ fn outlives(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
     .boxed_local()
 }
 
+/// The commands of the manual, for a single node. The control plane of the tests has no static pods.
+fn documented_restore(home: &Path) -> Result<String> {
+    let path = |name: &str| home.join(name).display().to_string();
+    std::fs::create_dir_all(path("static/manifests"))?;
+    std::fs::write(path("static/manifests/etcd.yaml"), "")?;
+    let texts: [(&str, &str); 7] = [
+        ("./quorate", &path("quorate")),
+        ("/var/lib/quorate/cluster-etcd", &path("kept")),
+        ("/var/lib/etcd", &path("etcd")),
+        ("/etc/kubernetes", &path("static")),
+        ("--at 8:00", ""),
+        ("--name a", ""),
+        ("--initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380,c=https://10.0.0.3:2380", ""),
+    ];
+    Ok(page::adapted::<5>("back-up-the-cluster.md", Runner::Kubernetes, &texts)?.join("\n"))
+}
+
 fn own_etcd(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let west = &clusters[1];
@@ -99,13 +121,17 @@ fn own_etcd(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         west.kubectl(&["delete", "storageclass", "--all"]).await?;
         west.kubectl(&["label", "node/west-1", "node-role.kubernetes.io/control-plane="]).await?;
         let tls = json!({"cacert": home.join("pki/ca.crt"), "cert": home.join("pki/admin.crt"), "key": home.join("pki/admin.key")});
+        // The disk of this machine may be too full for backups.
+        let kept = tempfile::tempdir_in("/dev/shm")?;
+        std::os::unix::fs::symlink(kept.path(), home.join("kept"))?;
+        values["replicas"] = json!(2);
         values["backups"] = json!({
             "storage": {"hostPath": "/var/lib/quorate/agent"},
-            "clusterEtcd": {"enabled": true, "hostPath": home.join("kept"), "endpoint": "https://127.0.0.1:12381", "tls": tls},
+            "clusterEtcd": {"enabled": true, "hostPath": kept.path(), "endpoint": "https://127.0.0.1:12381", "tls": tls},
         });
         mesh::install(west, &values).await?;
         west.kubectl(&["exec", "-n", SYSTEM, "quorate-0", "--", "/quorate", "install", "/var/lib/quorate/backups/writable"]).await?;
-        let snapshot = async |line: &str| west.shell(&home, &format!("kept/quorate snapshot {line}")).await;
+        let snapshot = async |line: &str| west.shell(&home, &format!("cp -u kept/quorate . && ./quorate snapshot {line}")).await;
         until("a full snapshot", SOON, async || Ok(Some(snapshot("verify kept/backups").await?))).await?;
         let uid = west.kubectl(&["create", "configmap", "kept", "-o=jsonpath={.metadata.uid}"]).await?;
         until("the object in the backup, and its age", SOON, async || {
@@ -115,9 +141,9 @@ fn own_etcd(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         }).await?;
         ensure!(west.names(SYSTEM, "pvc", "").await?.is_empty(), "a volume is claimed");
 
+        let restore = documented_restore(&home)?;
         west.script("stop", &[]).await?;
-        std::fs::remove_dir_all(home.join("etcd"))?;
-        let restored = snapshot("restore kept/backups --data-dir etcd").await;
+        let restored = west.shell(&home, &restore).await;
         west.script("start", &[]).await?;
         restored?;
         ensure!(west.kubectl(&["get", "configmap/kept", "-o=jsonpath={.metadata.uid}"]).await? == uid, "another object");

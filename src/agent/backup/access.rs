@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use quorate_backup::store::{canonical, self_contained};
+use quorate_core::federation::source::BootstrapSource;
 use quorate_core::id::{FederationKey, SiteName, Uid};
 use quorate_core::reason::{Code, Reason};
 
@@ -30,9 +31,10 @@ pub(super) fn is_forbidden(fault: &Fault) -> bool {
 pub(super) fn source(
     mut all: Vec<(Uid, Vec<Label>)>,
     new: &FederationKey,
-    of: Option<&str>,
+    from: &BootstrapSource,
     restricted: bool,
 ) -> Result<Option<String>, String> {
+    let of = from.of.as_deref();
     if restricted {
         let own = |label: &Label| matches!(label, Label::Name(name) if name.split('.').next() == Some(new.namespace.as_str()));
         all.retain(|(uid, labels)| labels.iter().any(own) && of.is_none_or(|of| of == uid.to_string()));
@@ -44,8 +46,12 @@ pub(super) fn source(
         }
     }
     let name = Label::name(new);
+    // In a store, a deleted federation may be the successor of a lost one.
     let rank = |labels: &[Label]| {
-        (labels.contains(&name), !labels.iter().any(|label| matches!(label, Label::Deleted(..))))
+        (
+            labels.contains(&name),
+            from.federation.is_some() && !labels.iter().any(|label| matches!(label, Label::Deleted(..))),
+        )
     };
     let best = all.iter().map(|(_, labels)| rank(labels)).max();
     let mut uids: Vec<_> =
@@ -125,7 +131,12 @@ mod tests {
         ];
         let choose = |namespace: &str, name: &str, of: Option<u128>, restricted| {
             let new = FederationKey { namespace: namespace.parse().unwrap(), name: name.parse().unwrap() };
-            source(all.clone(), &new, of.map(|uid| Uid(uid).to_string()).as_deref(), restricted)
+            source(
+                all.clone(),
+                &new,
+                &BootstrapSource { of: of.map(|uid| Uid(uid).to_string()), ..BootstrapSource::default() },
+                restricted,
+            )
         };
         assert_eq!(choose("a", "main", None, true), Ok(Some(Uid(1).to_string())));
         assert_eq!(

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use quorate_core::id::Slot;
+use quorate_core::backup::Assignment;
+use quorate_core::id::{Slot, Uid};
 use serde::{Deserialize, Serialize};
 
 use super::Backups;
@@ -42,9 +43,9 @@ impl<R: Runtime> Backups<R> {
         Place { url: self.local_backups.path(), credentials: None }
     }
 
-    /// The folders of the store that the federation may read.
-    pub(super) async fn stored_places(&self) -> Result<Vec<Place>, Fault> {
-        let assignment = self.local_backups.0.job.borrow().assignment.clone();
+    /// The folders of the store in which the federation may read the backups of a uid.
+    pub(super) async fn stored_places(&self, uid: Option<Uid>) -> Result<Vec<Place>, Fault> {
+        let assignment = Assignment { uid, ..self.local_backups.0.job.borrow().assignment.clone() };
         let Some(url) = &assignment.spec.store else { return Ok(Vec::new()) };
         let listed = tokio::time::timeout(
             STORE_TIMEOUT,
@@ -58,9 +59,9 @@ impl<R: Runtime> Backups<R> {
     }
 
     pub(crate) async fn access(&self, voter: Option<Slot>) -> Access {
-        let spec = self.local_backups.0.job.borrow().assignment.spec.clone();
+        let Assignment { spec, uid, .. } = self.local_backups.0.job.borrow().assignment.clone();
         let (stored, identities) =
-            (self.stored_places().await, self.identities(spec.identity_secret()).await);
+            (self.stored_places(uid).await, self.identities(spec.identity_secret()).await);
         Access {
             warnings: stored
                 .as_ref()

@@ -85,6 +85,9 @@ impl<R: Runtime> Backups<R> {
 
     /// From the local backups, or for a rollback else from the store, which may reach further back.
     async fn own_data(&self, stage: &Stage, restore: &RestoreSpec) -> Result<StagedData, Fault> {
+        if self.local_backups.0.job.borrow().assignment.uid != Some(restore.confirm.uid) {
+            return Err(Fault::new("spec.restore.confirm names another federation"));
+        }
         let newest = stage.newest.map(|(epoch, revision)| (Some(epoch.0), Some(revision.0.cast_unsigned())));
         let (epoch, revision) = newest.unwrap_or((restore.revision_epoch, restore.revision));
         let flags = [
@@ -96,7 +99,7 @@ impl<R: Runtime> Backups<R> {
         let keys = stage.spec.backup.as_ref().and_then(|backup| backup.identity_secret());
         let local = self.build(&self.local_place(), &flags, keys).await;
         if local.is_err() && newest.is_none() {
-            for place in self.stored_places().await.unwrap_or_default() {
+            for place in self.stored_places(Some(restore.confirm.uid)).await.unwrap_or_default() {
                 if let Ok(data) = self.build(&place, &flags, keys).await {
                     return Ok(data);
                 }
@@ -132,7 +135,13 @@ impl<R: Runtime> Backups<R> {
             flag("revision", from.revision),
             flag("raise-for-epoch", (from.raise_revisions == Some(true)).then_some(1)),
         ];
-        self.build(&place, &flags, from.identity_secret.as_deref().or_else(|| backup.identity_secret())).await
+        let data = self
+            .build(&place, &flags, from.identity_secret.as_deref().or_else(|| backup.identity_secret()))
+            .await?;
+        match self.runtime.supplies_data().await.filter(|approved| data.reach.1 < *approved) {
+            Some(approved) => Err(Fault::new(format!("{} no longer reaches revision {approved}", place.url))),
+            None => Ok(data),
+        }
     }
 
     async fn choose(
@@ -147,7 +156,7 @@ impl<R: Runtime> Backups<R> {
                 all.push((uid, labels(store, uid).await?));
             }
         }
-        let chosen = access::source(all, &self.names.federation, from.of.as_deref(), restricted);
+        let chosen = access::source(all, &self.names.federation, from, restricted);
         chosen.map_err(|why| Fault::new(format!("{}: {why}", store.url())))
     }
 

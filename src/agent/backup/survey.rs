@@ -64,7 +64,8 @@ impl<R: Runtime> Backups<R> {
     pub(crate) async fn survey(&self, assignment: &Assignment, spec: Digest) {
         let (begun, timeout) = (Clock::start(), Duration::from_millis(STORE_TIMEOUT_MS));
         // The etcd does not start empty, but with the data that its owner has named.
-        let supplied = !assignment.bound && assignment.gather.is_none() && self.runtime.supplies_data().await;
+        let supplied =
+            !assignment.bound && assignment.gather.is_none() && self.runtime.supplies_data().await.is_some();
         let mut stored = Vec::new();
         loop {
             let here = self.here().await;

@@ -27,11 +27,18 @@ fn full() -> Value {
             "authentication": true,
         },
         "allowSingleVoter": false,
-        "bootstrap": {"skipClusters": ["west"], "abandon": ["01234567-89ab-cdef-0123-456789abcdef"]},
+        "bootstrap": {"skipClusters": ["west"], "abandon": ["01234567-89ab-cdef-0123-456789abcdef"], "from": {
+            "store": "s3://backups/old", "credentials": "old", "federation": "old", "of": "old",
+            "at": "2026-12-29T08:00:00Z", "revision": 7, "identitySecret": "keys", "raiseRevisions": true,
+        }},
         "adopt": {"cluster": "east", "clusterId": "c1", "endpoints": ["https://old:2379"], "peerCA": "pem", "mode": "Extend"},
-        "backup": {"store": "s3://backups/main", "credentials": "bucket", "previousStore": "gs://old", "previousCredentials": "old", "maxAgeSeconds": 900, "fullIntervalSeconds": 3600, "changesIntervalSeconds": 60},
+        "backup": {"store": "s3://backups/main", "credentials": "bucket", "previousStore": "gs://old", "previousCredentials": "old", "maxAgeSeconds": 900, "fullIntervalSeconds": 3600, "changesIntervalSeconds": 60,
+            "keepChangesHours": 48,
+            "encryption": {"recipients": ["age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"], "identitySecret": "keys"},
+        },
         "restore": {
             "mode": "Snapshot", "confirm": "01234567-89ab-cdef-0123-456789abcdef/2", "lostSites": ["west"],
+            "revision": 7, "revisionEpoch": 1,
         },
         "override": {"rule": "I3", "operation": "x", "by": "y"},
     })

@@ -11,6 +11,9 @@ use super::Outcome;
 
 /// Give a folder to one user alone
 #[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  $ quorate own-folder /backups 65532")]
 pub(super) struct Args {
     /// The folder
     folder: PathBuf,

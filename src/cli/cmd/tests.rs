@@ -27,7 +27,10 @@ fn examples_are_right() {
         let words = if example.contains("<id") { format!("{words} 6f0c") } else { words.to_owned() };
         let words = if example.contains("<token") { format!("{words} t") } else { words };
         let words = words.replace("--mesh 6f0c", "--mesh x");
-        let args = std::iter::once("quorate").chain(words.split_whitespace());
+        let parts = words.split('\'').zip([false, true].into_iter().cycle());
+        let words = parts
+            .flat_map(|(part, quoted)| if quoted { vec![part] } else { part.split_whitespace().collect() });
+        let args = std::iter::once("quorate").chain(words);
         if let Err(error) = Cli::command().try_get_matches_from(args) {
             panic!("`quorate {example}`: {error}");
         }

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use super::{Copies, StagedData};
-use crate::ballot::{REACHABLE_MS, Situation};
+use super::{Copies, Earlier, StagedData};
+use crate::ballot::{Ballot, REACHABLE_MS, Situation, Source};
 use crate::federation::spec::{RestoreMode, Spec};
 use crate::id::{Digest, Epoch, Revision, Slot};
 use crate::reason::{Code, Reason};
@@ -19,7 +19,7 @@ pub struct Stage {
     pub spec: Arc<Spec>,
     /// Its digest.
     pub digest: Digest,
-    /// For a restore of the newest backup: how far the local files reach.
+    /// If the newest state is meant: how far the backups of this name are known to reach.
     pub newest: Option<(Epoch, Revision)>,
 }
 
@@ -37,8 +37,14 @@ pub fn needed(spec: &Spec) -> bool {
 impl Stage {
     /// The work for a spec, at a site with these copies.
     pub(crate) fn of(spec: &Arc<Spec>, digest: Digest, own: &Copies) -> Option<Self> {
-        let newest =
-            spec.restore.as_ref().filter(|restore| restore.revision.is_none()).map(|_| (own.epoch, own.last));
+        let found = own.survey.iter().flat_map(|survey| &survey.found);
+        let newest = match (&spec.restore, spec.bootstrap_source()) {
+            (Some(restore), _) if restore.takes_newest() => Some((own.epoch, own.last)),
+            (None, Some(from)) if from.at.is_none() && from.revision.is_none() => {
+                found.max_by_key(|found| found.saved_at).map(Earlier::reach)
+            }
+            _ => None,
+        };
         needed(spec).then(|| Self { spec: Arc::clone(spec), digest, newest })
     }
 }
@@ -53,6 +59,19 @@ pub(crate) fn result(copies: Option<&Copies>, digest: Digest) -> Result<&StagedD
     }
 }
 
+fn reported<'a>(s: Situation<'a>, slot: &Slot) -> Result<&'a StagedData, Reason> {
+    let report =
+        s.observations.iter().find(|(site, received)| *site == slot.site && received.age_ms < REACHABLE_MS);
+    result(report.and_then(|(_, received)| received.observation.backup.as_ref()), s.digest)
+}
+
+/// Whether the site of the seed has lost the data since the vote, with its agent's volume, and another site has them.
+pub(crate) fn needs_another_seed(s: Situation<'_>, ballot: &Ballot) -> bool {
+    let older = |data: &StagedData| matches!(ballot.restore, Some(Source::Snapshot { revision, .. }) if data.reach.1 < revision);
+    reported(s, &ballot.seed).map_or_else(|reason| reason.code == Code::SourceUnusable, older)
+        && best(s, Default::default()).is_ok_and(|(_, data)| !older(data))
+}
+
 fn underway() -> Reason {
     Reason::new(Code::BackupAuditing).detail("it prepares the data for the first member")
 }
@@ -63,11 +82,7 @@ pub(crate) fn best(s: Situation<'_>, least: (Epoch, Revision)) -> Result<(&Slot,
     for slot in
         std::iter::once(&s.layout.seed).chain(&s.layout.slots).filter(|slot| sites.contains(&slot.site))
     {
-        let report = s
-            .observations
-            .iter()
-            .find(|(site, received)| *site == slot.site && received.age_ms < REACHABLE_MS);
-        match result(report.and_then(|(_, received)| received.observation.backup.as_ref()), s.digest) {
+        match reported(s, slot) {
             Ok(data) if data.reach >= least && best.is_none_or(|(_, best)| data.reach > best.reach) => {
                 best = Some((slot, data));
             }

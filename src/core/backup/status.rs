@@ -194,15 +194,19 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
             Some(nodes) => format!("{site} on {volumes} volumes, but only {nodes} nodes"),
         },
     });
-    Ok(format!("backups lie at {}{}", names.collect::<Vec<_>>().join(", "), keys(&holders)?))
+    Ok(format!("backups lie at {}{}", names.collect::<Vec<_>>().join(", "), keys(view, &holders)?))
 }
 
-/// Names the sites that lack a private key. One site with the key is enough for a restore.
-fn keys(holders: &[(&SiteName, &Copies)]) -> Result<String, Reason> {
+/// Names the sites that lack a private key. A restore needs it at one site with a member.
+fn keys(view: &View, holders: &[(&SiteName, &Copies)]) -> Result<String, Reason> {
     let lacking: Vec<_> =
         holders.iter().filter_map(|(site, copies)| Some((*site, copies.missing_key.as_ref()?))).collect();
-    if let Some((site, key)) = lacking.first()
-        && lacking.iter().filter(|(_, key)| key.newest && key.expected).count() == holders.len()
+    let restores = |(site, copies): &(&SiteName, &Copies)| {
+        copies.missing_key.as_ref().is_none_or(|key| !key.newest || !key.expected)
+            && (view.members.is_empty() || view.members.iter().any(|member| member.site() == Some(site)))
+    };
+    if let Some((site, key)) = lacking.iter().find(|(_, key)| key.newest && key.expected)
+        && !holders.iter().any(restores)
     {
         return Err(Reason::new(Code::BackupKeyMissing).site(site).detail(key.text.clone()));
     }

@@ -46,3 +46,21 @@ fn it_ends_whenever_an_agent_is_restarted() {
         play.settle(3, 120);
     }
 }
+
+#[test]
+fn another_site_seeds_if_the_chosen_one_loses_its_backups_after_the_vote() {
+    let mut play = saving();
+    play.wait(20);
+    play.0.truth.disaster = true;
+    want(&mut play, &THREE, 1);
+    // The seed starts a few milliseconds after the vote.
+    let voted = (0..60_000).any(|_| {
+        play.0.run_until(play.0.now + 1);
+        play.record("east").unwrap().epoch.0 == 2
+    });
+    assert!(voted, "{}", play.story());
+    play.set("east").backups.clear();
+    play.restart("east");
+    play.until(120, |p| p.record("east").unwrap().seeded.is_some_and(|new| new.epoch.0 == 3));
+    play.settle(3, 120);
+}

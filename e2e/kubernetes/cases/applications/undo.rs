@@ -9,6 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{Api, DeleteParams, ListParams, PostParams, WatchEvent, WatchParams};
 use kube::{Client, ResourceExt as _};
+use quorate_harness::page::{self, Runner};
 use quorate_link::clock::Clock;
 use serde_json::{Value, from_value, json};
 
@@ -86,18 +87,14 @@ pub(crate) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
         let added = watch
             .take(OBJECTS)
             .map_ok(|event| if let WatchEvent::Added(object) = event { object.uid() } else { None });
-        let undo = [
-            "undo",
-            &key,
-            "--prefix",
-            &server::prefix(east),
-            "--kubernetes-namespace",
-            SHOP,
-            &at,
-            "--yes",
-            "-o=json",
-            "--context=north",
+        let texts = [
+            ("kubectl quorate ", ""),
+            ("etcd/main", &key),
+            ("/registry/", &server::prefix(east)),
+            ("--at 8:00", &at),
         ];
+        let [undo, recover] = page::adapted("go-back.md", Runner::Kubernetes, &texts)?;
+        let undo: Vec<_> = undo.split(' ').chain(["--yes", "-o=json"]).collect();
         let (done, seen) =
             tokio::try_join!(east.quorate(&undo), added.err_into().try_collect::<BTreeSet<_>>())?;
         let counts = serde_json::from_str::<Value>(&done)?["counts"].take();
@@ -109,16 +106,8 @@ pub(crate) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
         );
 
         for (state, count) in [(at.as_str(), 5), ("--epoch=1", 4)] {
-            let recover = [
-                "recover",
-                &key,
-                state,
-                "--yes",
-                "--timeout=300",
-                "--context=east",
-                "--context=west",
-                "--context=north",
-            ];
+            let recover = recover.replace(&at, state);
+            let recover: Vec<_> = recover.split(' ').chain(["--yes", "--timeout=300"]).collect();
             eprintln!("{}", east.quorate(&recover).await?);
             mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
             until("API servers that have listed again", HEALED, async || {

@@ -6,7 +6,7 @@ use quorate_core::condition::{ConditionStatus, ConditionType, Status};
 use quorate_core::id::Digest;
 use quorate_link::clock::Clock;
 
-use super::preview::Preview;
+use super::preview::{Preview, Restore};
 use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
@@ -83,7 +83,17 @@ pub(super) async fn all(
                 Err(failure) if clock.elapsed() < timeout && failure.exit == Exit::Unreachable => None,
                 Err(failure) => return Err(failure),
             };
-            match progress(status.as_ref(), preview.digest) {
+            let restoring = status.as_ref().is_some_and(|status| {
+                matches!(&preview.restore, Restore::Only(restore) if status.epoch < restore.confirm.epoch)
+            });
+            let now = match progress(status.as_ref(), preview.digest) {
+                // An etcd with quorum makes the spec of a rollback effective before its members stop.
+                Progress::Done(_) if restoring => {
+                    Progress::Underway("the rollback has not begun yet".to_owned())
+                }
+                now => now,
+            };
+            match now {
                 Progress::Done(how) => {
                     lines.push(format!("{}: {how}", preview.key));
                     break;

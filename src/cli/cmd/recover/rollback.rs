@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use quorate_core::condition::{ConditionType, Status};
+use quorate_core::reason::Code;
 use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::keyspace::Selection;
 use serde::{Deserialize, Serialize};
@@ -108,10 +109,14 @@ impl Rollback {
             Some(_) if counts.is_empty() => " So far no key differs.".to_owned(),
             Some(_) => format!(" Keys since then: {}, such as", counts.join(", ")),
         };
-        let saved = if status.holds(ConditionType::Quorate) {
-            "The present state is backed up first."
-        } else {
-            "Without quorum the present state cannot be backed up first."
+        let diverged =
+            status.conditions.iter().any(|condition| condition.reason == Code::BackupDiverged.name());
+        let saved = match status.holds(ConditionType::Quorate) {
+            _ if diverged => {
+                "etcd has another history than these backups. ITS PRESENT STATE IS NOT BACKED UP, and stays only in the archive of the volumes."
+            }
+            true => "The present state is backed up first.",
+            false => "Without quorum the present state cannot be backed up first.",
         };
         let mut lines = vec![wrap(
             &format!(
@@ -122,7 +127,10 @@ impl Rollback {
         )];
         lines.extend(examples.iter().map(|line| format!("  {line}")));
         lines.extend([String::new(), wrap(&format!("{saved} Then all members are replaced: etcd is unavailable for a moment, and clients list all keys again."), 0, 110)]);
-        lines.push(format!("  to go forward again:  quorate recover {name} --epoch {present_epoch}"));
+        lines.extend(
+            (!diverged)
+                .then(|| format!("  to go forward again:  quorate recover {name} --epoch {present_epoch}")),
+        );
         lines.extend(on_machines.then(|| {
             format!("  at the other sites:   quorate recover {name} --epoch {epoch} --revision {revision}")
         }));

@@ -187,18 +187,21 @@ impl Args {
             Follow::begin(&client, &store, &identity, &|_, _| {}).await.map_err(failed)?;
         print_line(&entry);
         let mut changes = follow.changes().await.map_err(failed)?;
-        self.prune(&name, database).await?;
+        let pace =
+            Pace { every: Duration::from_secs(self.every), size: room.step().min(16 << 20), hash_each: 10 };
+        // Changes get the time at which they are read, so they do not wait for the verification.
+        let (pruned, mut written) =
+            tokio::join!(self.prune(&name, database), follow.write(&mut changes, pace, shutdown.signalled()));
+        pruned?;
+        let (room, _) = self.room(database).await?;
+        // With less, one full snapshot would follow the other.
+        room.admits(room.full * 2, 0).map_err(no_room)?;
         let path = |entry: Entry| {
             entry.segment.map(|file| Path::new(&self.folder).join(journal::folder(&name)).join(file.key))
         };
-        let (mut room, mut files) = (self.room(database).await?.0, Vec::from_iter(path(entry)));
-        room.admits(room.full * 2, 0).map_err(no_room)?;
-        let pace =
-            Pace { every: Duration::from_secs(self.every), size: room.step().min(16 << 20), hash_each: 10 };
-        while !shutdown.started() && !room.is_tight() && begun.elapsed().as_secs() < BackupSpec::FULL_S.into()
-        {
-            room.admits(pace.size, 0).map_err(no_room)?;
-            match follow.write(&mut changes, pace, shutdown.signalled()).await.map_err(failed)? {
+        let mut files = Vec::from_iter(path(entry));
+        loop {
+            match written.map_err(failed)? {
                 WriteOutcome::Written(entry) => files.extend(entry.and_then(|entry| path(*entry))),
                 WriteOutcome::Broken(why) => {
                     return Err(Failure::message(Exit::Usage, format!("{why}; a full snapshot follows")));
@@ -211,8 +214,13 @@ impl Args {
                 ));
             }
             complete_s.store(Clock::unix_seconds(), Ordering::Relaxed);
-            room = self.room(database).await?.0;
+            let (room, _) = self.room(database).await?;
+            if shutdown.started() || room.is_tight() || begun.elapsed().as_secs() >= BackupSpec::FULL_S.into()
+            {
+                return Ok(());
+            }
+            room.admits(pace.size, 0).map_err(no_room)?;
+            written = follow.write(&mut changes, pace, shutdown.signalled()).await;
         }
-        Ok(())
     }
 }

@@ -17,6 +17,9 @@ use crate::output::{json, print};
 
 /// Write exactly the requested state as one file, and print what it is
 #[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  $ quorate snapshot stage s3://backups/main seed.qseg --revision 4711 --raise-for-epoch 2")]
 pub(super) struct Args {
     #[command(flatten)]
     source: Source,

@@ -1,0 +1,801 @@
+---
+# Source: quorate/templates/pdb.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: quorate
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+spec:
+  minAvailable: 1
+  # Agents that are not ready must not block a drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate
+      app.kubernetes.io/instance: quorate
+---
+# Source: quorate/templates/serviceaccount.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: quorate
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+# The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
+automountServiceAccountToken: false
+---
+# Source: quorate/templates/config.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: quorate-config
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+data:
+  quorate.yaml: |
+    site: "solo"
+    zones: ["a","b","c"]
+    trustDomain: "quorate.test"
+    mesh: "6f0c8d1e-1b2c-4d3e-8f90-a1b2c3d4e5f6"
+    logLevel: "info"
+    kubernetes:
+      namespace: "quorate-system"
+      service: "quorate"
+      image: "ghcr.io/quorate/quorate:0.3.0"
+      pullPolicy: IfNotPresent
+      etcdImages:
+        "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
+        "3.6": "gcr.io/etcd-development/etcd:v3.6.16"
+        "3.7": "gcr.io/etcd-development/etcd:v3.7.4"
+      storage:
+        size: "8Gi"
+      resources:
+        requests:
+          "cpu": "100m"
+          "memory": "256Mi"
+      restoreResources:
+        limits:
+          "memory": "1Gi"
+        requests:
+          "cpu": "100m"
+          "memory": "256Mi"
+      exposure:
+        mode: PodNetwork
+        clients: Federation
+      nodes: true
+      trust: /etc/quorate-trust
+---
+# Source: quorate/templates/trust.yaml
+# The CA roots of other clusters that are in the values. The agents reload these files, so a new root needs no restart. It exists
+# even if it is empty, because the pods mount it.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: quorate-trust
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+data:
+  {}
+---
+# Source: quorate/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: quorate-system-quorate-federations
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [quorate.dev]
+    resources: [federatedetcds]
+    # patch: the finalizer
+    verbs: [get, list, watch, patch]
+  - apiGroups: [quorate.dev]
+    resources: [federatedetcds/status]
+    verbs: [patch]
+  - apiGroups: [quorate.dev]
+    resources: [etcdsnapshots, etcdusers]
+    verbs: [list, watch]
+  - apiGroups: [quorate.dev]
+    resources: [etcdsnapshots/status, etcdusers/status]
+    verbs: [patch]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    # One runs the image of another version of etcd before any member gets it, another one restores a backup.
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch, create, patch, delete]
+  - apiGroups: [""]
+    resources: [secrets]
+    # update: records, with the resourceVersion that was read
+    verbs: [get, list, watch, create, update, patch, delete]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
+    verbs: [get, list, patch]
+  - apiGroups: [""]
+    resources: [pods]
+    # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
+    verbs: [list, watch, patch, delete]
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list, watch, create, patch, delete]
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list, watch, create, patch, delete]
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create, patch]
+  - apiGroups: [""]
+    resources: [events]
+    # Only events contain the reason why a pod is rejected.
+    verbs: [list, watch]
+---
+# Source: quorate/templates/rbac.yaml
+# To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
+# quorate.dev/leave=true before you drain their node.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: quorate-system-quorate-nodes
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
+---
+# Source: quorate/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: quorate-system-quorate-federations
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: quorate-system-quorate-federations
+subjects:
+  - kind: ServiceAccount
+    name: quorate
+    namespace: quorate-system
+---
+# Source: quorate/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: quorate-system-quorate-nodes
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: quorate-system-quorate-nodes
+subjects:
+  - kind: ServiceAccount
+    name: quorate
+    namespace: quorate-system
+---
+# Source: quorate/templates/rbac.yaml
+# In the release's own namespace, for every scope: leader election, trust and the mesh Service.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: quorate
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+rules:
+  # A rule for creation cannot be limited to a name.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [quorate]
+    verbs: [get, update]
+  # The CA roots of this cluster, with their keys
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [create]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [quorate-site]
+    verbs: [get, update]
+  # The CA roots of this cluster for others, and those of others that `kubectl quorate mesh connect` copies
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [list, create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [quorate-bundle, quorate-client-roots]
+    verbs: [patch]
+  # Standby replicas, which keep copies of backups
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list]
+  # The endpoint of the mesh Service
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [create]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    resourceNames: [quorate]
+    verbs: [patch]
+---
+# Source: quorate/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: quorate
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: quorate
+subjects:
+  - kind: ServiceAccount
+    name: quorate
+    namespace: quorate-system
+---
+# Source: quorate/templates/metrics-service.yaml
+# All agents, for Prometheus: each is a separate target.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate-metrics
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: metrics
+spec:
+  type: ClusterIP
+  clusterIP: None
+  selector:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+  ports:
+    - name: http
+      port: 8080
+      protocol: TCP
+      targetPort: http
+---
+# Source: quorate/templates/service.yaml
+# Leads other clusters to the active agent. It has no selector: the agent that holds the Lease writes its own address into the
+# EndpointSlice of the same name, and standby replicas get no connections.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: mesh
+spec:
+  type: ClusterIP
+  # Another cluster may prefer the other address family.
+  ipFamilyPolicy: PreferDualStack
+  ports:
+    - name: mesh
+      port: 8443
+      protocol: TCP
+---
+# Source: quorate/templates/cluster-etcd.yaml
+# Each node backs up its own member, and needs neither the agents nor the API server for that.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: quorate-cluster-etcd
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: cluster-etcd
+spec:
+  revisionHistoryLimit: 3
+  selector:
+    matchLabels:
+      app.kubernetes.io/instance: quorate
+      app.kubernetes.io/name: quorate-cluster-etcd
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/instance: quorate
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: quorate-cluster-etcd
+        app.kubernetes.io/part-of: quorate
+        app.kubernetes.io/version: 0.3.0
+        helm.sh/chart: quorate-0.3.0
+        app.kubernetes.io/component: cluster-etcd
+    spec:
+      hostNetwork: true
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - {key: node-role.kubernetes.io/etcd, operator: Exists}
+      tolerations:
+        - operator: Exists
+      # Only root may read the key, and with SELinux only this type.
+      securityContext:
+        runAsUser: 0
+        seLinuxOptions: {type: spc_t}
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # No pod can be started when the restore is needed, so the program lies beside the backups.
+        - name: program
+          image: ghcr.io/quorate/quorate:0.3.0
+          imagePullPolicy: IfNotPresent
+          args: [install, /node/quorate]
+          resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"20m","memory":"128Mi"}}
+          securityContext: {"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true}
+          volumeMounts:
+            - {name: node, mountPath: /node}
+      containers:
+        - name: backup
+          image: ghcr.io/quorate/quorate:0.3.0
+          imagePullPolicy: IfNotPresent
+          args:
+            - snapshot
+            - keep
+            - /node/backups
+            - --endpoint=https://localhost:2379
+            - --share=20
+            - --metrics-address=$(HOST_IP)
+            - --metrics-port=9382
+            - --cacert=/tls/cacert
+            - --cert=/tls/cert
+            - --key=/tls/key
+            - --recipient=age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p
+          env:
+            - {name: TMPDIR, value: /node/backups}
+            - name: HOST_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.hostIP
+          ports:
+            - {name: metrics, containerPort: 9382}
+          resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"20m","memory":"128Mi"}}
+          securityContext: {"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true}
+          volumeMounts:
+            - {name: node, mountPath: /node}
+            - {name: cacert, mountPath: /tls/cacert, readOnly: true}
+            - {name: cert, mountPath: /tls/cert, readOnly: true}
+            - {name: key, mountPath: /tls/key, readOnly: true}
+      volumes:
+        - name: node
+          hostPath: {path: "/data/backups", type: DirectoryOrCreate}
+        - name: cacert
+          hostPath: {path: "/etc/etcd/ca.crt", type: File}
+        - name: cert
+          hostPath: {path: "/etc/etcd/client.crt", type: File}
+        - name: key
+          hostPath: {path: "/etc/etcd/client.key", type: File}
+---
+# Source: quorate/templates/statefulset.yaml
+# Each agent has its own volume with copies of backups, which outlives its pod.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: quorate
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: agent
+spec:
+  replicas: 3
+  revisionHistoryLimit: 3
+  # No client uses the DNS names of single agents.
+  serviceName: quorate
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate
+      app.kubernetes.io/instance: quorate
+  template:
+    metadata:
+      annotations:
+        # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
+        checksum/config: ad6d4ec68f3190eff931733316104ea471a59552702b4f2ff94bbf57a8b59d5d
+      labels:
+        helm.sh/chart: quorate-0.3.0
+        app.kubernetes.io/name: quorate
+        app.kubernetes.io/instance: quorate
+        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/part-of: quorate
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/component: agent
+    spec:
+      serviceAccountName: quorate
+      automountServiceAccountToken: true
+      # Kubernetes derives variables such as QUORATE_PORT from Services; the agent would read them as configuration.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      initContainers:
+        # The kubelet creates the folder for root, and does not apply fsGroup to it.
+        - name: own-folder
+          image: ghcr.io/quorate/quorate:0.3.0
+          imagePullPolicy: IfNotPresent
+          args: [own-folder, /backups, "65532"]
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 50m
+              memory: 96Mi
+          securityContext:
+            runAsNonRoot: false
+            runAsUser: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL], add: [CHOWN, FOWNER]}
+          volumeMounts:
+            - name: backups
+              mountPath: /backups
+      containers:
+        - name: agent
+          image: ghcr.io/quorate/quorate:0.3.0
+          imagePullPolicy: IfNotPresent
+          # The entry point of the image is the program.
+          args: [agent, --config, /etc/quorate/quorate.yaml]
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            # A later pod can have the same name.
+            - name: POD_UID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.uid
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: QUORATE_ADDRESS
+              value: $(POD_IP)
+            - name: QUORATE_STATE_DIR
+              value: /var/lib/quorate
+            # Backups are unpacked here for verification, not in memory.
+            - name: TMPDIR
+              value: /var/lib/quorate/backups
+          ports:
+            - name: mesh
+              containerPort: 8443
+            - name: http
+              containerPort: 8080
+          # The probes do not depend on quorum, members or other clusters. A standby replica is ready.
+          startupProbe:
+            httpGet:
+              path: /livez
+              port: http
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 60
+          livenessProbe:
+            httpGet:
+              path: /livez
+              port: http
+            periodSeconds: 10
+            timeoutSeconds: 3
+            failureThreshold: 6
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: http
+            periodSeconds: 5
+            timeoutSeconds: 3
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 50m
+              memory: 96Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+          volumeMounts:
+            - name: config
+              mountPath: /etc/quorate
+              readOnly: true
+            # Not inside /etc/quorate: nothing can be mounted into a read-only folder.
+            - name: trust
+              mountPath: /etc/quorate-trust
+              readOnly: true
+            - name: state
+              mountPath: /var/lib/quorate
+            - name: backups
+              mountPath: /var/lib/quorate/backups
+      volumes:
+        - name: config
+          configMap:
+            name: quorate-config
+        - name: trust
+          configMap:
+            name: quorate-trust
+        # In memory, because it contains private keys.
+        - name: state
+          emptyDir:
+            medium: Memory
+            sizeLimit: 64Mi
+        - name: backups
+          hostPath:
+            path: "/var/lib/quorate/agent/quorate-system.quorate"
+            type: DirectoryOrCreate
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: quorate
+              app.kubernetes.io/instance: quorate
+          # Each revision is spread separately, so that old pods do not block an update.
+          matchLabelKeys: [controller-revision-hash]
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: quorate
+              app.kubernetes.io/instance: quorate
+          # Each revision is spread separately, so that old pods do not block an update.
+          matchLabelKeys: [controller-revision-hash]
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/instance: quorate
+                app.kubernetes.io/name: quorate
+            topologyKey: kubernetes.io/hostname
+---
+# Source: quorate/templates/cluster-etcd.yaml
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: quorate-cluster-etcd
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+spec:
+  namespaceSelector:
+    matchNames: [quorate-system]
+  selector:
+    matchLabels:
+      app.kubernetes.io/instance: quorate
+      app.kubernetes.io/name: quorate-cluster-etcd
+  podMetricsEndpoints:
+    - port: metrics
+      interval: 30s
+---
+# Source: quorate/templates/podmonitor.yaml
+# The metrics of each etcd, in all namespaces with federations.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: quorate-members
+  namespace: quorate-system
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+spec:
+  namespaceSelector:
+    any: true
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: etcd
+      app.kubernetes.io/managed-by: quorate
+  podTargetLabels: [quorate.dev/federation, quorate.dev/member]
+  podMetricsEndpoints:
+    - port: metrics
+      path: /metrics
+      interval: 30s
+---
+# Source: quorate/templates/admissionpolicy.yaml
+# Protects the agent's objects against mistakes. It does not stop an attacker: a user who may change an object may also release
+# it. Objects of Helm have another managed-by and are not affected.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: quorate-system-quorate-protection
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/managed-by: quorate
+    # Not pods: deleting one is the usual way to restart a member, and budgets control evictions.
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [services, configmaps, secrets]
+        operations: [UPDATE, DELETE]
+      # Storage drivers change claims, and users who need more space.
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [persistentvolumeclaims]
+        operations: [DELETE]
+      - apiGroups: [apps]
+        apiVersions: [v1]
+        resources: [statefulsets]
+        operations: [UPDATE, DELETE]
+      - apiGroups: [discovery.k8s.io]
+        apiVersions: [v1]
+        resources: [endpointslices]
+        operations: [UPDATE, DELETE]
+      - apiGroups: [policy]
+        apiVersions: [v1]
+        resources: [poddisruptionbudgets]
+        operations: [UPDATE, DELETE]
+      - apiGroups: [networking.k8s.io]
+        apiVersions: [v1]
+        resources: [networkpolicies]
+        operations: [UPDATE, DELETE]
+  # The policy does not apply to these users.
+  matchConditions:
+    - name: not-the-agent
+      expression: >-
+        !(request.userInfo.username in ["system:serviceaccount:quorate-system:quorate"])
+    # Controllers (garbage collector, StatefulSets, EndpointSlices, volumes, namespaces, clouds), scheduler and API server
+    - name: not-the-control-plane
+      expression: >-
+        !(request.userInfo.username in ["system:apiserver", "system:kube-controller-manager",
+        "system:cloud-controller-manager", "system:kube-scheduler"])
+    - name: not-a-kubelet-or-controller
+      expression: >-
+        !has(request.userInfo.groups) || !request.userInfo.groups.exists(group,
+        group in ["system:nodes", "system:serviceaccounts:kube-system"])
+  variables:
+    - name: wasReleased
+      expression: >-
+        has(oldObject.metadata.annotations) && "quorate.dev/unprotected" in oldObject.metadata.annotations
+        && oldObject.metadata.annotations["quorate.dev/unprotected"] == "true"
+    - name: isReleased
+      expression: >-
+        object != null && has(object.metadata.annotations) && "quorate.dev/unprotected" in object.metadata.annotations
+        && object.metadata.annotations["quorate.dev/unprotected"] == "true"
+  validations:
+    # Either one, so that the annotation can be added and removed.
+    - expression: variables.wasReleased || variables.isReleased
+      messageExpression: >-
+        "quorate keeps " + request.resource.resource + " " + oldObject.metadata.name
+        + " as the FederatedEtcd says; if you mean it, annotate it with quorate.dev/unprotected=true first"
+      reason: Forbidden
+---
+# Source: quorate/templates/admissionpolicy.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: quorate-system-quorate-protection
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+spec:
+  policyName: quorate-system-quorate-protection
+  validationActions: [Deny]
