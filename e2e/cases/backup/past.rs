@@ -195,6 +195,8 @@ fn rollback(minor: Minor, sites: &[&str]) -> Result<Outcome> {
             let watched = client.changes(seen + 1).await?.next().await?;
             ensure!(matches!(watched, WatchMessage::Compacted(_)), "an old watch goes on with {watched:?}");
             operator.fill("between", 20).await?;
+            // The last rows of this snapshot include the one that has raised the revision.
+            operator.save_now("east").await?;
         }
         operator.save().await
     })

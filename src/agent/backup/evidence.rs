@@ -26,7 +26,8 @@ fn unanswered(error: &etcd::Error) -> Fault {
 /// Whether etcd has these keys in that state at a revision; none if it has compacted the revision.
 async fn has(client: &EtcdClient, changes: Vec<LastChange>, at: Revision) -> Result<Option<bool>, Fault> {
     let mut equal = None;
-    for change in changes {
+    // A restore raises the revision by a row without a key, which no client can read.
+    for change in changes.into_iter().filter(|change| !change.key.is_empty()) {
         let found = match client.get_at(&change.key, at.0).await {
             Err(error) if error.to_string().contains("has been compacted") => return Ok(None),
             found => found.map_err(|error| unanswered(&error))?,

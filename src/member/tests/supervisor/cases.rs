@@ -338,7 +338,11 @@ async fn new_term() {
         assert!(clock.elapsed() < Duration::from_mins(1), "the learner does not catch up: {error}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    etcd.move_leader(id).await.unwrap();
+    // A member ignores the transfer until it has applied its promotion, and etcd then gives no answer.
+    while let Err(error) = etcd.move_leader(id).await {
+        assert!(clock.elapsed() < Duration::from_mins(2), "leadership does not move: {error}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
     assert!(marked_term(&seed).await > before);
 }
 
