@@ -222,10 +222,12 @@ fn find(token: &str) -> impl Iterator<Item = Process> + use<> {
 }
 
 fn examine(pid: i32, prefix: &str) -> Option<Process> {
-    let environment = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let read = |file| std::fs::read(format!("/proc/{pid}/{file}")).ok();
+    let environment = read("environ")?;
     let mut variables = environment.split(|byte| *byte == 0).filter_map(|v| std::str::from_utf8(v).ok());
     let site = variables.find_map(|variable| variable.strip_prefix(prefix))?.to_owned();
-    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    // If the process exits or starts another program meanwhile, the line is cut off or belongs to that program.
+    let line = read("cmdline").filter(|_| read("environ").as_ref() == Some(&environment))?;
     let args: Vec<String> = line
         .split(|byte| *byte == 0)
         .filter(|arg| !arg.is_empty())
