@@ -10,7 +10,12 @@ fn want(play: &mut Play, at: &[&str], revision: u64) {
 }
 
 fn untouched(play: &Play) -> bool {
-    THREE.iter().all(|name| play.running(name) == 1 && play.record(name).unwrap().epoch.0 == 1)
+    THREE.iter().all(|name| {
+        let record = play.record(name).unwrap();
+        play.running(name) == 1
+            && record.epoch.0 == 1
+            && record.effective.as_ref().unwrap().spec.restore.is_none()
+    })
 }
 
 #[test]

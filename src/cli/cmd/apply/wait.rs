@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_core::condition::{ConditionStatus, ConditionType, Status};
+use quorate_core::condition::{ConditionType, Status};
 use quorate_core::id::Digest;
 use quorate_link::clock::Clock;
 
-use super::preview::{Preview, Restore};
+use super::preview::Preview;
 use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
@@ -30,11 +30,10 @@ pub(super) fn progress(status: Option<&Status>, digest: Digest) -> Progress {
         return Progress::Underway("the agent has not read the file yet".to_owned());
     };
     let text = digest.to_string();
-    let ready = |kind| status.conditions.iter().any(|c| c.kind == kind && c.status == ConditionStatus::True);
     let effective = status.digest == Some(digest);
     let now = &status.arithmetic;
     let voters = format!("{} of {} alive", now.alive, count(now.voters, "voter"));
-    if effective && status.decision == "Done" && ready(ConditionType::Ready) {
+    if effective && status.decision == "Done" && status.holds(ConditionType::Ready) {
         return Progress::Done(format!("generation {} is effective, {voters}", status.generation));
     }
     if effective && status.hibernated.is_some() {
@@ -83,17 +82,7 @@ pub(super) async fn all(
                 Err(failure) if clock.elapsed() < timeout && failure.exit == Exit::Unreachable => None,
                 Err(failure) => return Err(failure),
             };
-            let restoring = status.as_ref().is_some_and(|status| {
-                matches!(&preview.restore, Restore::Only(restore) if status.epoch < restore.confirm.epoch)
-            });
-            let now = match progress(status.as_ref(), preview.digest) {
-                // An etcd with quorum makes the spec of a rollback effective before its members stop.
-                Progress::Done(_) if restoring => {
-                    Progress::Underway("the rollback has not begun yet".to_owned())
-                }
-                now => now,
-            };
-            match now {
+            match progress(status.as_ref(), preview.digest) {
                 Progress::Done(how) => {
                     lines.push(format!("{}: {how}", preview.key));
                     break;

@@ -12,7 +12,7 @@ use crate::federation::spec::Spec;
 use crate::federation::view::{Pending, REACHABLE_MS};
 use crate::id::{Digest, MemberId, SiteName};
 use crate::membership::agreement;
-use crate::timing;
+use crate::{recovery, timing};
 
 /// Delay after a site did not have the requested spec.
 const FETCH_RETRY_MS: u64 = 2_000;
@@ -59,6 +59,10 @@ impl Controller {
             None => self.local_spec.as_ref()?.digest,
         };
         let spec = self.spec_of(digest).filter(|_| digest != newest)?;
+        // The spec of a rollback becomes effective with its ballot.
+        if recovery::wanted(&self.record, &spec).is_some_and(|restore| restore.revision.is_some()) {
+            return None;
+        }
         let lost = |site: &&SiteName| {
             let mut here =
                 view.iter().flat_map(|v| v.members.iter()).filter(|m| m.site() == Some(*site)).peekable();
