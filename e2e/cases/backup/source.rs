@@ -1,8 +1,9 @@
 //! A new federation starts from a backup: `spec.bootstrap.from`.
 
-use std::fs::remove_dir_all;
+use std::fs::{remove_dir_all, remove_file};
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_core::backup::staging;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::sites::THREE;
 
@@ -62,6 +63,10 @@ fn store(minor: Minor) -> Result<Outcome> {
         operator.reports("SourceUnusable").await?;
         operator.apply(&operator.spec_with(&[&backup, &from(&format!(", of: {first}"))]))?;
         operator.reports("BackupsExist").await?;
+        // Prepared data that vanish are built again.
+        let staged = operator.backup_folder("east")?.join(staging::FILE);
+        eventually(async || Ok(remove_file(&staged)?)).await?;
+        eventually(async || Ok(staged.metadata().map(drop)?)).await?;
         operator.apply(&operator.spec_with(&[&backup, &from(&format!(", of: {second}"))]))?;
         operator.all_serve().await?;
         ensure!(hash(operator).await? == data, "it has other data than the second backup");

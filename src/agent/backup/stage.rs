@@ -1,7 +1,7 @@
 //! Builds the data for a seed in a subprocess (`quorate_core::backup::staging`).
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future;
@@ -27,6 +27,7 @@ use crate::local_backups::{child, leftovers};
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
 const STAGE_RETRY: Duration = Duration::from_secs(5);
 const STAGE_RETRY_MAX: Duration = Duration::from_mins(1);
+const FILE_POLL: Duration = Duration::from_millis(500);
 
 /// The folder with the data, which are not encrypted. It is deleted when this is dropped.
 struct Folder(PathBuf);
@@ -35,6 +36,15 @@ impl Drop for Folder {
     fn drop(&mut self) {
         // As a rule it does not exist.
         let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Returns once the file is deleted or written to.
+async fn until_changed(file: &Path) {
+    let state = || fs::metadata(file).ok().map(|found| (found.len(), found.modified().ok()));
+    let built = state();
+    while built.is_some() && state() == built {
+        tokio::time::sleep(FILE_POLL).await;
     }
 }
 
@@ -75,11 +85,15 @@ impl<R: Runtime> Backups<R> {
                     (_, None, Some(from)) => self.other_data(stage, from).await,
                     (_, None, None) => Err(Fault::new("the spec names no data")),
                 };
-            let pause = if result.is_ok() { Duration::MAX } else { wait.pause() };
+            let built = result.is_ok();
             let result = result.map_err(|fault| fault.to_string().into());
             self.local_backups
                 .edit_state(|local| local.staged = Some(Box::new(Staged { spec: stage.digest, result })));
-            tokio::time::sleep(pause).await;
+            if built {
+                until_changed(&self.local_backups.0.folder.join(FILE)).await;
+                self.local_backups.edit_state(|local| local.staged = None);
+            }
+            tokio::time::sleep(wait.pause()).await;
         }
     }
 
@@ -97,15 +111,20 @@ impl<R: Runtime> Backups<R> {
             flag("raise-for-epoch", Some(restore.confirm.epoch)),
         ];
         let keys = stage.spec.backup.as_ref().and_then(|backup| backup.identity_secret());
-        let local = self.build(&self.local_place(), &flags, keys).await;
-        if local.is_err() && newest.is_none() {
-            for place in self.stored_places(Some(restore.confirm.uid)).await.unwrap_or_default() {
-                if let Ok(data) = self.build(&place, &flags, keys).await {
-                    return Ok(data);
-                }
+        let mut causes = match self.build(&self.local_place(), &flags, keys).await {
+            Err(fault) if newest.is_none() => vec![fault.to_string()],
+            result => return result,
+        };
+        let stored = self.stored_places(Some(restore.confirm.uid)).await;
+        causes.extend(stored.as_ref().err().map(Fault::to_string));
+        for place in stored.unwrap_or_default() {
+            match self.build(&place, &flags, keys).await {
+                Ok(data) => return Ok(data),
+                Err(fault) => causes.push(fault.to_string()),
             }
         }
-        local
+        causes.dedup();
+        Err(Fault::new(causes.join("; in the store: ")))
     }
 
     async fn other_data(&self, stage: &Stage, from: &BootstrapSource) -> Result<StagedData, Fault> {

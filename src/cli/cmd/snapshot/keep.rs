@@ -71,24 +71,12 @@ pub(super) async fn run(args: Args) -> Outcome {
     durable::create_folder(args.folder.as_ref()).map_err(|error| Failure::new(Exit::Usage, error))?;
     let (shutdown, mut wait) = (Shutdown::new(), Backoff::new(SET_RETRY, SET_RETRY_MAX));
     shutdown.on_signals()?;
-    // Files count only once they are verified, so the age begins with 1970.
+    // When a verified backup last had every change, in Unix seconds; 0 until this process has verified one.
     let complete_s = Arc::new(AtomicU64::new(0));
-    if let Some(address) = args.metrics_port.map(|port| SocketAddr::new(args.metrics_address, port)) {
-        let listener = tokio::net::TcpListener::bind(address)
-            .await
-            .with_context(|| format!("cannot listen on {address}"));
-        let complete_s = Arc::clone(&complete_s);
-        let metrics = move || {
-            let age = Clock::unix_seconds().saturating_sub(complete_s.load(Ordering::Relaxed));
-            std::future::ready(format!(
-                "# HELP {METRIC} Time since a verified backup had every change.\n# TYPE {METRIC} gauge\n{METRIC} {age}\n"
-            ))
-        };
-        let (listener, router) = (
-            listener.map_err(|error| Failure::new(Exit::Usage, error))?,
-            axum::Router::new().route("/metrics", get(metrics)),
-        );
-        shutdown.spawn(quorate_agent::http::serve(listener, router, shutdown.clone()));
+    if let Some(port) = args.metrics_port {
+        let served =
+            serve_age(SocketAddr::new(args.metrics_address, port), Arc::clone(&complete_s), &shutdown);
+        served.await.map_err(|error| Failure::new(Exit::Usage, error))?;
     }
     while !shutdown.started() {
         let before = complete_s.load(Ordering::Relaxed);
@@ -101,6 +89,36 @@ pub(super) async fn run(args: Args) -> Outcome {
         let _ = tokio::time::timeout(wait.pause(), shutdown.signalled()).await;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn serve_age(
+    address: SocketAddr,
+    complete_s: Arc<AtomicU64>,
+    shutdown: &Shutdown,
+) -> anyhow::Result<()> {
+    let listener = tokio::net::TcpListener::bind(address)
+        .await
+        .with_context(|| format!("cannot listen on {address}"))?;
+    let metrics = move || {
+        let age = match complete_s.load(Ordering::Relaxed) {
+            0 => "+Inf".to_owned(),
+            at => Clock::unix_seconds().saturating_sub(at).to_string(),
+        };
+        std::future::ready(format!(
+            "# HELP {METRIC} Time since a verified backup had every change.\n# TYPE {METRIC} gauge\n{METRIC} {age}\n"
+        ))
+    };
+    let router = axum::Router::new().route("/metrics", get(metrics));
+    shutdown.spawn(quorate_agent::http::serve(listener, router, shutdown.clone()));
+    Ok(())
+}
+
+/// Deletes what a killed process has left of an upload.
+fn remove_partial_uploads(folder: &Path) -> std::io::Result<()> {
+    let files = folder.join("data").read_dir().into_iter().flatten().flatten();
+    files
+        .filter(|file| file.file_name().as_encoded_bytes().contains(&b'#'))
+        .try_for_each(|file| std::fs::remove_file(file.path()))
 }
 
 impl Args {
@@ -172,17 +190,8 @@ impl Args {
         }
         self.room(database).await?.0.admits(room.full, database).map_err(no_room)?;
         let store = to_write(&self.folder, &identity).await?;
-        // What a killed process has left of an upload.
-        let data = Path::new(&self.folder).join(journal::folder(&name)).join("data");
-        for file in data
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter(|file| file.file_name().as_encoded_bytes().contains(&b'#'))
-        {
-            std::fs::remove_file(file.path())?;
-        }
+        let folder = Path::new(&self.folder).join(journal::folder(&name));
+        remove_partial_uploads(&folder)?;
         let (mut follow, entry) =
             Follow::begin(&client, &store, &identity, &|_, _| {}).await.map_err(failed)?;
         print_line(&entry);
@@ -196,9 +205,7 @@ impl Args {
         let (room, _) = self.room(database).await?;
         // With less, one full snapshot would follow the other.
         room.admits(room.full * 2, 0).map_err(no_room)?;
-        let path = |entry: Entry| {
-            entry.segment.map(|file| Path::new(&self.folder).join(journal::folder(&name)).join(file.key))
-        };
+        let path = |entry: Entry| entry.segment.map(|file| folder.join(file.key));
         let mut files = Vec::from_iter(path(entry));
         loop {
             match written.map_err(failed)? {
