@@ -589,7 +589,7 @@ codes! {
         "install the newest patch of that minor there";
     /// The installed etcd is another version than the spec names.
     EtcdOtherVersion, None, "etcd is another version than spec.version at site {site}: {place}",
-        "install that version in etcd-<version> beside it, or change spec.version";
+        "install that version in etcd-<version> beside it (Kubernetes: members.etcdImages), or change spec.version";
     /// A joining member cannot resolve the name of another member; etcd would retry for half a minute and exit.
     PeerDNSUnresolved, None, "the name of a member does not resolve at site {site}: {place}",
         "make the name resolve there; the join continues automatically";
