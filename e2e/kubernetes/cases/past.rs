@@ -80,7 +80,7 @@ fn outlives(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         let (files, west) = (read("list", &Value::Null).await?, &clusters[1..2]);
         let from = json!({"federation": MAIN, "identitySecret": "keys"});
         start(west, "copy", &json!({"members": 1, "allowSingleVoter": true, "bootstrap": {"from": from}})).await?;
-        application::get(&west[0], "copy", "first").await?;
+        until("the key through the new Service", SOON, async || application::get(&west[0], "copy", "first").await.map(Some)).await?;
         application::put(&west[0], "copy", "second").await?;
         east.quorate(&["snapshots", &mesh::key("copy"), "--now", "--context=west"]).await?;
         let local = format!("/var/lib/quorate/backups/{}.{MAIN}", namespace());
