@@ -41,6 +41,9 @@ fn instant(text: &str, now: Option<&Zoned>) -> Option<Zoned> {
     if let Ok(time) = joined.parse::<Timestamp>() {
         return Some(time.to_zoned(Pieces::parse(&joined).ok()?.to_numeric_offset()?.to_time_zone()));
     }
+    if let Ok(time) = DateTime::strptime("%a %b %e %T UTC %Y", text) {
+        return time.to_zoned(TimeZone::UTC).ok();
+    }
     let past = if text == "now" {
         Some(Span::new())
     } else {
@@ -51,8 +54,11 @@ fn instant(text: &str, now: Option<&Zoned>) -> Option<Zoned> {
 
 /// A time of day alone means the last time that it was.
 fn local(text: &str, now: Option<DateTime>) -> Option<DateTime> {
-    let clock =
-        |text: &str| ["%H:%M", "%H:%M:%S%.f"].iter().find_map(|form| Time::strptime(form, text.trim()).ok());
+    let clock = |text: &str| {
+        ["%H:%M", "%H:%M:%S%.f", "%I %p", "%I:%M %p"]
+            .iter()
+            .find_map(|form| Time::strptime(form, text.trim()).ok())
+    };
     if let Some((now, time)) = now.zip(clock(text)) {
         return Some(
             if time > now.time() { now.date().yesterday().ok()? } else { now.date() }.to_datetime(time),
@@ -80,7 +86,7 @@ fn times_are_read_as_people_write_them() {
     let read = |text| parse(text, Some(&now)).map(|time| show(time.timestamp().as_second(), now.time_zone()));
     let same = "8:00|08:00:00|today 8:00|7:00 UTC|90m ago|1 hour 30 minutes ago|-1h30m|2026-12-29 8:00|2026-12-29T08:00|\
         2026-12-29T07:00:00Z|2026-12-29 08:00:00 +01:00|2026-12-29 07:00:00 UTC|2026-12-29 07:00:00.5 +0000 UTC|\
-        2026-12-29 02:00 America/New_York|Tue, 29 Dec 2026 07:00:00 GMT|@1798527600";
+        2026-12-29 02:00 America/New_York|Tue, 29 Dec 2026 07:00:00 GMT|@1798527600|8am|8:00 AM|Tue Dec 29 07:00:00 UTC 2026";
     for text in same.split('|') {
         assert_eq!(read(text).as_deref(), Ok("2026-12-29 08:00:00 +01:00"), "{text}");
     }

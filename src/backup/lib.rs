@@ -9,6 +9,7 @@ pub mod export;
 pub mod follow;
 pub mod full;
 pub mod hand_over;
+pub mod history;
 pub mod import;
 pub mod incoming;
 pub mod journal;
@@ -111,7 +112,9 @@ pub enum Error {
         key: String,
     },
     /// A manifest entry does not have the hash that its successor names.
-    #[error("{place}: {key} was changed after it was written")]
+    #[error(
+        "{place}: the manifest is damaged at {key}, or the entry before it is missing or was changed; each full snapshot in the folder `data` can still be used as a single file"
+    )]
     Changed {
         /// Which store.
         place: String,

@@ -31,7 +31,9 @@ impl Room {
             ));
         }
         if *free < needed {
-            return Err(format!("the disk has {free} bytes left, and {needed} are needed; free some space"));
+            return Err(format!(
+                "the disk has {free} bytes left, and {needed} are needed, since a ninth of it has to stay free; free some space"
+            ));
         }
         Ok(())
     }

@@ -172,6 +172,13 @@ fn undo(minor: Minor) -> Result<Outcome> {
             client.page("a/lock", "c", 9).await? == [("b/1".to_owned(), b"b".to_vec())],
             "other keys have changed"
         );
+
+        // etcd accepts this value only without a comparison.
+        client.put(&"c".repeat(103), vec![0; 1_572_700]).await?;
+        let revision = format!("--revision={}", client.barrier().await?);
+        operator.ctl("east", &["del", "--prefix", "c"]).await?;
+        let done = operator.json("east", &["undo", "--prefix=c", &revision, "--yes"]).await?;
+        ensure!(done["counts"] == json!({"create": 1, "skipTooLarge": 1}), "{done}");
         Ok(())
     })
 }
@@ -185,6 +192,11 @@ fn rollback(minor: Minor, sites: &[&str]) -> Result<Outcome> {
         operator
             .refused(&["recover", "--revision=999999", "--yes"], "the nearest earlier one is revision")
             .await?;
+        let shown = operator.run("east", &["recover", &at, "--lost-site=north", "--dry-run"]).await?;
+        ensure!(
+            sites.len() == 1 || String::from_utf8_lossy(&shown.stdout).contains(" --lost-site north\n"),
+            "{shown:?}"
+        );
         for (flag, late) in [(at.as_str(), 0), ("--epoch=1", 7)] {
             let seen = operator.client("east").await?.barrier().await?;
             let shown = operator.recover(&[flag]).await?;

@@ -10,6 +10,7 @@ mod etcd_tools;
 mod fencing;
 mod files;
 mod how_to;
+mod keep;
 mod kills;
 mod large;
 mod program;
@@ -28,6 +29,7 @@ pub(crate) const CASES: &[Cases] = &[
     fencing::CASES,
     files::CASES,
     how_to::CASES,
+    keep::CASES,
     kills::CASES,
     large::CASES,
     several_hosts::CASES,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_backup::history::{COMPARED, has};
 use quorate_core::backup::history::Evidence;
 use quorate_core::backup::{Auth, Leader, Reading, Set};
 use quorate_core::comparison::is_small;
 use quorate_core::id::{ClusterId, Index, Revision, Slot};
 use quorate_link::etcd::{self, EtcdClient};
-use quorate_snapshot::segment::LastChange;
 
 use super::Backups;
 use crate::adapters::Runtime;
@@ -16,29 +16,9 @@ use crate::local_backups::repository::Repository;
 
 /// The time limit for a hash.
 pub(super) const HASH_TIMEOUT: Duration = Duration::from_mins(1);
-/// So many of the last changes of a set are compared.
-const COMPARED: usize = 32;
 
 fn unanswered(error: &etcd::Error) -> Fault {
     Fault::from_error(error)
-}
-
-/// Whether etcd has these keys in that state at a revision; none if it has compacted the revision.
-async fn has(client: &EtcdClient, changes: Vec<LastChange>, at: Revision) -> Result<Option<bool>, Fault> {
-    let mut equal = None;
-    // A restore raises the revision by a row without a key, which no client can read.
-    for change in changes.into_iter().filter(|change| !change.key.is_empty()) {
-        let found = match client.get_at(&change.key, at.0).await {
-            Err(error) if error.to_string().contains("has been compacted") => return Ok(None),
-            found => found.map_err(|error| unanswered(&error))?,
-        };
-        let found = found.as_ref().map(|found| (found.mod_revision.cast_unsigned(), found.value.as_slice()));
-        equal = Some(change.is(found));
-        if equal == Some(false) {
-            break;
-        }
-    }
-    Ok(equal)
 }
 
 impl<R: Runtime> Backups<R> {
@@ -94,7 +74,8 @@ impl<R: Runtime> Backups<R> {
             .open(set.last(), self.local_backups.identities(), |segment| segment.last_changes(COMPARED))
             .await
         {
-            evidence.last_changes = has(&client, changes, set.last().last).await?;
+            evidence.last_changes =
+                has(&client, changes, set.last().last.0).await.map_err(|error| unanswered(&error))?;
         }
         if let Some((at, _)) = set.head.hash.filter(|_| is_small(leader.db_size)) {
             evidence.hash = self.etcd.hash(slot, at, HASH_TIMEOUT).await;

@@ -1,5 +1,6 @@
 //! Reads the timelines that are needed to find a state at a location.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_snapshot::catalogue::{Listed, RestorePoint};
@@ -14,6 +15,23 @@ impl Location {
     /// Forgets the files of other epochs.
     pub fn only_epoch(&mut self, epoch: u64) {
         self.backups.values_mut().for_each(|files| files.retain(|file| file.epoch == epoch));
+    }
+
+    /// Forgets the files that the store has lost, so that they count as gaps, and returns their keys. Those after the last
+    /// full snapshot stay: an earlier state would be taken for the newest one.
+    pub async fn forget_lost(&mut self, name: Option<&str>) -> Result<Vec<String>, Error> {
+        let name = self.backup(name)?.0.to_owned();
+        let there: BTreeSet<_> =
+            self.store.survey().await?.objects.into_iter().map(|object| object.key).collect();
+        let files = self.backups.entry(name).or_default();
+        let whole: Vec<_> =
+            files.iter().filter(|file| file.full && there.contains(&file.key)).map(moment::end_of).collect();
+        let followed =
+            |file: &Listed| whole.iter().any(|full| full.epoch == file.epoch && full.revision >= file.last);
+        Ok(files
+            .extract_if(.., |file| !there.contains(&file.key) && followed(file))
+            .map(|file| file.key)
+            .collect())
     }
 
     /// When the revisions of a file were seen.

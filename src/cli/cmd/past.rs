@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_agent::etcd::ClientPort;
 use quorate_core::backup;
 use quorate_core::condition::{ConditionType, Status};
+use quorate_core::reason::Code;
 use quorate_link::clock::Clock;
 use quorate_snapshot::catalogue::RestorePoint;
 
@@ -51,6 +52,18 @@ impl Past {
         }
         Err(failure)
     }
+}
+
+/// Refuses a federation that hibernates, or begins to.
+pub(super) fn awake(status: &Status) -> Result<(), Failure> {
+    if status.hibernated.is_none()
+        && status.reason.as_ref().is_none_or(|reason| reason.code != Code::Hibernating)
+    {
+        return Ok(());
+    }
+    let failure =
+        Failure::message(Exit::Unsafe, format!("nothing was changed: {} hibernates", full_name(status)));
+    Err(failure.hint("wake it: remove spec.hibernate at every site"))
 }
 
 /// Has the latest changes backed up at this site, unless its backups reach beyond a point.

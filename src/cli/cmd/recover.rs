@@ -103,6 +103,14 @@ pub(super) async fn run(args: Args) -> Outcome {
         Failure::message(Exit::Bug, "the federation has just been removed from the agent: try again")
     })?;
     let (restore, description, mut value) = if args.when.flags().is_empty() {
+        let unfinished =
+            |restore: &&RestoreSpec| status.cluster_id.is_none() || restore.confirm.epoch > status.epoch;
+        let before = report.own.as_ref().and_then(|own| own.restore.as_ref()).filter(unfinished);
+        if let Some(revision) = before.and_then(|restore| restore.revision) {
+            eprintln!(
+                "warning: this replaces the rollback in the spec; to go on with that, add --revision {revision}"
+            );
+        }
         after_disaster(&args, &report)?
     } else {
         let Some(uid) = status.uid else {
@@ -121,7 +129,11 @@ pub(super) async fn run(args: Args) -> Outcome {
             revision_epoch: Some(rollback.epoch),
             ..args.restore(RestoreMode::Snapshot, confirm)
         };
-        (restore, rollback.text(status, &args.when, client.pod().is_none()), json!({"rollback": rollback}))
+        (
+            restore,
+            rollback.text(status, &args.when, &args.lost_sites, client.pod().is_none()),
+            json!({"rollback": rollback}),
+        )
     };
     let text = document::with(&report, &clients, &restore)?;
     let mut previews = apply::for_all(&clients, apply::previews(client, "the FederatedEtcd", &text).await?);

@@ -167,6 +167,9 @@ fn headline(status: &Status) -> String {
         Health::NotBootstrapped if status.reason.as_ref().is_some_and(|reason| hides_etcd(reason.code)) => {
             format!("UNKNOWN: {} cannot tell whether this etcd runs at other sites", status.observed_from)
         }
+        Health::NotBootstrapped if status.epoch.0 > 1 => {
+            format!("NOT STARTED: the etcd of epoch {} has no member yet", status.epoch)
+        }
         Health::NotBootstrapped => {
             match status.reason.as_ref().and_then(|reason| Some((reason, reason.site.as_ref()?))) {
                 Some((reason, site)) => {

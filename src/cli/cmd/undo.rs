@@ -13,7 +13,7 @@ use indicatif::ProgressBar;
 use quorate_agent::etcd::ClientPort;
 use quorate_backup::keyspace::live;
 use quorate_link::clock::rfc3339;
-use quorate_link::etcd::{self, EtcdClient};
+use quorate_link::etcd::{self, EtcdClient, Refused};
 use quorate_link::pki::Pair;
 use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::EtcdTls;
@@ -89,6 +89,7 @@ const fn words(action: Action) -> (&'static str, &'static str) {
         Action::KeepNew => ("keepNew", "keep (created later)"),
         Action::SkipLease => ("skipLease", "skip (lease)"),
         Action::SkipChanged => ("skipChanged", "skip (changed meanwhile)"),
+        Action::SkipTooLarge => ("skipTooLarge", "skip (too large)"),
     }
 }
 
@@ -128,6 +129,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let status = federation(&client, args.federation.as_deref()).await?;
     let (name, prefix, text) =
         (full_name(&status), args.prefix.as_encoded_bytes(), args.output == Plain::Table);
+    past::awake(&status)?;
     if let Some(pod) = client.pod() {
         return args.in_pod(pod, name).await;
     }
@@ -173,7 +175,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         result = write_all(&etcd, plan.finish().map_err(unreadable)?, &mut report, !text).await;
         if text && report.writes() > 0 {
             print(&format!(
-                "written: {}\nto take this back: --revision {present} --delete-new\n",
+                "written: {}\nto take this back, with all that clients have written there since: --revision {present} --delete-new\n",
                 report.summary()
             ));
         }
@@ -227,11 +229,7 @@ async fn write_all(
                 anyhow::Error::new(error).context(format!("cannot write {}", printable(&write.key))),
             )
         };
-        let action = if write_one(etcd, &write).await.map_err(unwritten)? {
-            write.action()
-        } else {
-            Action::SkipChanged
-        };
+        let action = write_one(etcd, &write).await.map_err(unwritten)?;
         Ok::<_, Failure>((write.key, action))
     });
     let mut done = begun.buffered(AT_ONCE);
@@ -250,16 +248,19 @@ async fn write_all(
     result.and_then(|()| complete.then_some(()).ok_or_else(|| Failure::message(Exit::Timeout, "interrupted")))
 }
 
-async fn write_one(etcd: &EtcdClient, Write { key, expected, value }: &Write) -> Result<bool, etcd::Error> {
+async fn write_one(etcd: &EtcdClient, write: &Write) -> Result<Action, etcd::Error> {
+    let Write { key, expected, value } = write;
+    let action = |written| if written { write.action() } else { Action::SkipChanged };
     let mut tries = 1;
     loop {
         match etcd.write_if(key, *expected, value.as_deref()).await {
             // The earlier try may have succeeded.
             Ok(false) if tries > 1 => {
-                return Ok(etcd.get_at(key, 0).await?.map(|found| found.value) == *value);
+                return Ok(action(etcd.get_at(key, 0).await?.map(|found| found.value) == *value));
             }
+            Err(error) if error.refused() == Some(Refused::TooLarge) => return Ok(Action::SkipTooLarge),
             Err(_) if tries < TRIES => tries += 1,
-            outcome => return outcome,
+            outcome => return outcome.map(action),
         }
         tokio::time::sleep(WRITE_RETRY).await;
     }

@@ -20,6 +20,8 @@ pub enum Action {
     SkipLease,
     /// A client has changed it since the operator saw the plan.
     SkipChanged,
+    /// Together with the comparison, its value exceeds etcd's limit for a request.
+    SkipTooLarge,
 }
 
 impl Action {

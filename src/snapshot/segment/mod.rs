@@ -92,7 +92,7 @@ impl Header {
         }
         let (format, [kind, codec], flags) = (at.take(), at.take(), at.u32());
         if u16::from_le_bytes(format) != FORMAT || codec != ZSTD || flags != 0 {
-            return Err(Error::Newer("its format is unknown"));
+            return Err(Error::Newer("its format is unknown, unless the file is damaged"));
         }
         let (federation, epoch, _, cluster_id, page_size) =
             (at.take(), at.u32(), at.u32(), at.u64(), at.u32());
@@ -216,7 +216,7 @@ impl Footer {
             compact_revision: at.u64().cast_signed(),
         };
         if at.u32() != u32::from(FORMAT) {
-            return Err(Error::Newer("its format is unknown"));
+            return Err(Error::Newer("its format is unknown, unless the file is damaged"));
         }
         Ok(footer)
     }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use quorate_core::condition::{ConditionType, Status};
+use quorate_core::id::SiteName;
 use quorate_core::reason::Code;
 use quorate_snapshot::catalogue::RestorePoint;
 use quorate_snapshot::keyspace::Selection;
@@ -44,10 +45,7 @@ impl Rollback {
     pub(super) async fn find(client: &Client, status: &Status, when: &When) -> Result<Self, Failure> {
         when.in_the_past()?;
         let name = full_name(status);
-        if status.hibernated.is_some() {
-            let failure = Failure::message(Exit::Unsafe, format!("not rolled back: {name} hibernates"));
-            return Err(failure.hint("wake it: remove spec.hibernate at every site"));
-        }
+        past::awake(status)?;
         let Some(pod) = client.pod() else { return Self::here(client, status, when).await };
         let (flags, mut output) = (
             [vec!["recover".to_owned(), name, "--describe".to_owned()], when.flags()].concat(),
@@ -99,7 +97,7 @@ impl Rollback {
         Ok(rollback)
     }
 
-    pub(super) fn text(&self, status: &Status, when: &When, on_machines: bool) -> String {
+    pub(super) fn text(&self, status: &Status, when: &When, lost: &[SiteName], on_machines: bool) -> String {
         let Self { epoch, revision, seen_at, present_epoch, present_revision, discarded, examples } = self;
         let (name, seen) = (full_name(status), when.show(*seen_at));
         let counts: Vec<_> =
@@ -118,6 +116,7 @@ impl Rollback {
             true => "The present state is backed up first.",
             false => "Without quorum the present state cannot be backed up first.",
         };
+        let lost = lost.iter().fold(String::new(), |flags, site| flags + " --lost-site " + site.as_str());
         let mut lines = vec![wrap(
             &format!(
                 "{name} will be rolled back to revision {revision}, seen {seen}. EVERYTHING WRITTEN AFTER THAT IS DISCARDED, up to revision {present_revision} so far.{keys}"
@@ -132,7 +131,9 @@ impl Rollback {
                 .then(|| format!("  to go forward again:  quorate recover {name} --epoch {present_epoch}")),
         );
         lines.extend(on_machines.then(|| {
-            format!("  at the other sites:   quorate recover {name} --epoch {epoch} --revision {revision}")
+            format!(
+                "  at the other sites:   quorate recover {name} --epoch {epoch} --revision {revision}{lost}"
+            )
         }));
         lines.join("\n") + "\n"
     }

@@ -44,6 +44,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(Args { source, key, values, output }: Args) -> Outcome {
     let (selection, found) = (Selection::Key(key.into_encoded_bytes()), source.find().await?);
+    let epoch = found.as_ref().map(|found| found.moment.epoch);
     let until = found.as_ref().filter(|_| source.when.at.is_some()).map(|found| found.moment.revision);
     let until = until.or(source.when.revision).unwrap_or(u64::MAX);
     let (mut list, mut shown, mut gaps) = (KeyList::new(output), 0, Vec::new());
@@ -91,9 +92,15 @@ pub(super) async fn run(Args { source, key, values, output }: Args) -> Outcome {
     } else {
         show(super::keys::read(&source, selection).await?.0, &Timeline::default())?;
     }
-    list.finish(&json!({"gaps": gaps}))?;
+    list.finish(&json!({"gaps": gaps, "epoch": epoch}))?;
     if shown == 0 {
         eprintln!("the backups of this epoch have no version of that key");
+    }
+    if let Some(epoch) = epoch.filter(|epoch| *epoch > 1) {
+        eprintln!(
+            "this is epoch {epoch}, which began with a restore; --epoch {} shows the time before it",
+            epoch - 1
+        );
     }
     if let Some([_, last]) = gaps.last() {
         eprintln!("up to revision {last} the backups do not have every change");

@@ -11,17 +11,20 @@ use anyhow::Context as _;
 use axum::routing::get;
 use quorate_backup::encryption::Identities;
 use quorate_backup::follow::{Follow, Pace, WriteOutcome};
-use quorate_backup::journal;
+use quorate_backup::full::Identity;
+use quorate_backup::history;
+use quorate_backup::journal::{self, Journal};
 use quorate_backup::location::Location;
 use quorate_backup::prune::{Request, verify_and_prune};
 use quorate_backup::remote::Silent;
 use quorate_backup::room::Room;
+use quorate_backup::store::Store;
 use quorate_core::federation::spec::BackupSpec;
 use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::shutdown::Shutdown;
-use quorate_snapshot::manifest::Entry;
+use quorate_snapshot::manifest::{Entry, Kind};
 
 use super::encryption::PublicKeys;
 use super::etcd::{Member, failed};
@@ -122,6 +125,23 @@ fn remove_partial_uploads(folder: &Path) -> std::io::Result<()> {
 }
 
 impl Args {
+    /// Writes damaged manifests anew, from the entries that are left.
+    async fn repair(&self, identity: &Identity) -> Result<(), quorate_backup::Error> {
+        let store = Store::open(&self.folder)?;
+        for folder in
+            Path::new(&self.folder).join(journal::folder("")).read_dir().into_iter().flatten().flatten()
+        {
+            let federation = folder.file_name().to_string_lossy().into_owned();
+            let mut journal = Journal::salvage(&store, &federation).await?;
+            if journal.is_damaged() {
+                eprintln!("warning: the manifest of {federation} is damaged, and is written anew");
+                let epoch = journal.entries.iter().map(|entry| entry.epoch).max().unwrap_or(1);
+                journal.repair(Entry { federation, epoch, ..identity.entry(Kind::Checkpoint, None) }).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the folder; a full snapshot is as large as the `database` until there is one.
     async fn room(&self, database: u64) -> Result<(Room, Location), Failure> {
         let location = Location::open(&self.folder).await.map_err(failed)?;
@@ -175,14 +195,16 @@ impl Args {
     async fn one_set(&self, complete_s: &AtomicU64, shutdown: &Shutdown) -> Result<(), Failure> {
         let (client, begun) = (self.member.connect().await?, Clock::start());
         let mut identity = identity(&client, &self.keys).await?;
-        let revision = client.barrier().await.context("etcd has no quorum")?.cast_unsigned();
+        client.barrier().await.context("etcd has no quorum")?;
+        self.repair(&identity).await.map_err(failed)?;
         let database = client.status().await.context("etcd does not answer")?.db_size.cast_unsigned();
         let (name, (room, location)) = (identity.federation.to_string(), self.room(database).await?);
-        // An etcd that is behind its backups has another history, although it may have the same id.
-        if let Some((epoch, last)) =
-            location.backups.get(&name).into_iter().flatten().map(|file| (file.epoch, file.last)).max()
+        if let Some(last) =
+            location.backups.get(&name).into_iter().flatten().max_by_key(|file| (file.epoch, file.last))
         {
-            identity.epoch = u32::try_from(epoch + u64::from(revision < last)).unwrap_or(u32::MAX);
+            let restored =
+                history::differs(&client, &location, last).await.context("etcd does not answer")?;
+            identity.epoch = u32::try_from(last.epoch + u64::from(restored)).unwrap_or(u32::MAX);
         }
         let no_room = |why| Failure::message(Exit::Usage, format!("{}: {why}", self.folder));
         if room.admits(room.full, database).is_err() && room.free > 2 * database {

@@ -129,6 +129,10 @@ impl Source {
             }
             location.only_epoch(epoch);
         }
+        if when.point() != RestorePoint::Latest {
+            let lost = location.forget_lost(name).await.map_err(failed)?;
+            lost.iter().take(WARNINGS).for_each(|key| eprintln!("warning: {key} is missing"));
+        }
         let (moment, point) = match location.moment(name, when.point()).await {
             Ok(moment) if when.at.is_some() && moment.epoch > 0 => {
                 (moment, RestorePoint::Revision(moment.revision))
@@ -145,7 +149,9 @@ impl Source {
             Err(error) => return Err(failed(error)),
         };
         if let RestorePoint::Time(time) = when.point() {
-            eprintln!("for {}: {}", when.show(time), when.describe(moment));
+            let ends = location.backup(name).map_err(failed)?.1.iter().all(|file| file.created < time);
+            let note = if ends { "; the backups end there, and lack any later write" } else { "" };
+            eprintln!("for {}: {}{note}", when.show(time), when.describe(moment));
         }
         location.only_epoch(moment.epoch);
         Ok(Some(Found { location, moment, highest, point }))

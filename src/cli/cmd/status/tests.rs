@@ -201,6 +201,8 @@ fn a_site_that_was_installed_again_does_not_claim_that_there_is_no_etcd() {
         headline(&status)
     };
     assert!(first_line("WaitingForClusters").starts_with("NOT BOOTSTRAPPED"));
+    let restoring = Status { epoch: quorate_core::id::Epoch(2), ..Status::default() };
+    assert_eq!(headline(&restoring), "NOT STARTED: the etcd of epoch 2 has no member yet");
     for code in ["NoRecord", "RootsDiffer"] {
         assert_eq!(first_line(code), "UNKNOWN: north cannot tell whether this etcd runs at other sites");
     }
