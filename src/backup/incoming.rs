@@ -2,7 +2,7 @@
 
 use std::io;
 
-use aws_lc_rs::digest::{Context, SHA256};
+use quorate_snapshot::hash::Sha256;
 use quorate_snapshot::manifest::Segment;
 use quorate_snapshot::segment::Header;
 use tokio::runtime::Handle;
@@ -18,7 +18,7 @@ pub struct Incoming {
     store: Store,
     place: String,
     upload: Upload,
-    hash: Context,
+    hash: Sha256,
     size: u64,
     recipients: Vec<String>,
     encrypting: Option<Box<Encrypting>>,
@@ -32,7 +32,7 @@ impl Incoming {
     }
 
     pub(crate) fn new(store: &Store, upload: Upload, place: String) -> Self {
-        let hash = Context::new(&SHA256);
+        let hash = Sha256::default();
         Self { store: store.clone(), place, upload, hash, size: 0, recipients: Vec::new(), encrypting: None }
     }
 
@@ -58,9 +58,7 @@ impl Incoming {
 
     /// The SHA-256 of the bytes so far.
     pub fn sha256(&self) -> [u8; 32] {
-        let mut sha256 = [0; 32];
-        sha256.copy_from_slice(self.hash.clone().finish().as_ref());
-        sha256
+        self.hash.sum()
     }
 
     /// Finishes the copy of a listed file. Returns its header, unless it is encrypted.

@@ -20,6 +20,7 @@ pub mod catalogue;
 pub mod chain;
 pub mod compact;
 mod error;
+pub mod hash;
 pub mod inspect;
 pub mod keyspace;
 pub mod manifest;

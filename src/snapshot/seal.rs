@@ -5,9 +5,8 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
-use sha2::{Digest as _, Sha256};
-
 use crate::bolt::Source;
+use crate::hash::Sha256;
 
 /// Length of a seal in bytes.
 pub const SEAL: u64 = 32;
@@ -16,7 +15,7 @@ const LENGTH: usize = 32;
 const CHUNK: usize = 1 << 20;
 
 /// Hashes a stream, except for its last 32 bytes so far: they may be the seal.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct Seal {
     hash: Sha256,
     held: Vec<u8>,
@@ -36,13 +35,15 @@ impl Seal {
 
     /// The seal for all bytes so far, if they contain none.
     pub fn missing(&self) -> [u8; LENGTH] {
-        self.hash.clone().chain_update(&self.held).finalize().into()
+        let mut hash = self.hash.clone();
+        hash.update(&self.held);
+        hash.sum()
     }
 
     /// The seal, if the last 32 bytes are the correct one.
     pub fn fits(self) -> Option<[u8; LENGTH]> {
-        let hash = self.hash.finalize();
-        (hash.as_slice() == self.held).then(|| hash.into())
+        let hash = self.hash.sum();
+        (hash.as_slice() == self.held).then_some(hash)
     }
 }
 
@@ -61,9 +62,9 @@ pub fn append(file: &File) -> io::Result<()> {
 
 /// The SHA-256 of the first bytes of a source.
 pub fn sha256(source: &impl Source, end: u64) -> io::Result<[u8; LENGTH]> {
-    let mut hash = Sha256::new();
+    let mut hash = Sha256::default();
     update(&mut hash, source, 0..end)?;
-    Ok(hash.finalize().into())
+    Ok(hash.sum())
 }
 
 /// Hashes a part of a source.
@@ -81,6 +82,8 @@ pub(crate) fn update(hash: &mut Sha256, source: &impl Source, range: Range<u64>)
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
+
     use super::*;
 
     #[test]

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::{io, mem};
 
-use sha2::{Digest as _, Sha256};
 use zstd::bulk::Decompressor;
 use zstd::zstd_safe::DParameter;
 
@@ -16,6 +15,7 @@ use super::{
 };
 use crate::ahead::{Give, ahead};
 use crate::bolt::{Db, Source};
+use crate::hash::Sha256;
 use crate::mvcc::Compaction;
 use crate::seal::SEAL;
 use crate::{Error, mvcc, seal};
@@ -112,7 +112,7 @@ impl<S: Source> Segment<S> {
 
     /// Passes on all compressed frames.
     fn packed(&self, give: Give<'_, (Entry, Vec<u8>), Error>) -> Result<(), Error> {
-        let (mut hash, mut end, mut packed) = (Sha256::new(), HEADER as u64, Vec::new());
+        let (mut hash, mut end, mut packed) = (Sha256::default(), HEADER as u64, Vec::new());
         seal::update(&mut hash, &self.source, 0..end)?;
         for entry in &self.index {
             self.fetch(entry, &mut packed)?;
@@ -121,7 +121,7 @@ impl<S: Source> Segment<S> {
             packed = give((*entry, packed))?.1;
         }
         seal::update(&mut hash, &self.source, end..self.source.size()?.saturating_sub(FOOTER as u64))?;
-        if hash.finalize().as_slice() == self.footer.file { Ok(()) } else { Err(Error::Checksum) }
+        if hash.sum() == self.footer.file { Ok(()) } else { Err(Error::Checksum) }
     }
 
     /// Passes the rows of an incremental backup to `row`, in order. Returns an error at the end if they were changed.

@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::{mem, panic};
 
-use sha2::{Digest as _, Sha256};
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::{CParameter, compress_bound};
 
 use super::{ENTRY, Entry, FRAME_MAX, Footer, Header, INDEX_MAGIC, SIDECAR_MAGIC, Sidecar};
 use crate::Error;
+use crate::hash::Sha256;
 use crate::mvcc::Revision;
 use crate::seal::Seal;
 
@@ -108,7 +108,7 @@ impl<W: Write> Frames<W> {
             header: *header,
             out,
             size: 0,
-            hash: Sha256::new(),
+            hash: Sha256::default(),
             frame_size: header.frame_size() as usize,
             packing: VecDeque::with_capacity(PACKERS),
             seal: ready(Seal::default()),
@@ -195,7 +195,7 @@ impl<W: Write> Frames<W> {
             sidecar_crc,
             length: self.length,
             content,
-            file: self.hash.clone().finalize().into(),
+            file: self.hash.sum(),
             first: self.index.first().map_or(0, |entry| entry.first),
             last: self.index.last().map_or(0, |entry| entry.last),
             rows: self.index.iter().map(|entry| u64::from(entry.rows)).sum(),
@@ -203,7 +203,7 @@ impl<W: Write> Frames<W> {
         };
         self.put(&footer.bytes())?;
         self.out.flush()?;
-        let (size, sha256) = (self.size, self.hash.finalize().into());
+        let (size, sha256) = (self.size, self.hash.sum());
         Ok((Written { size, sha256, header: self.header, footer }, self.out))
     }
 }
