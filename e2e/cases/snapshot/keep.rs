@@ -1,6 +1,6 @@
 //! `quorate snapshot keep` goes on after lost files and after a restore.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use quorate_harness::case::{Cases, Minor, Suite};
 
 use crate::support::lab::{Lab, case};
@@ -35,9 +35,11 @@ fn lost_files_and_another_history(lab: &Lab) -> Result<usize> {
     get("--revision=4")?.refused(2, &["is missing", "single file"])?;
     keep("5 6 7")?;
     keep("")?;
-    lab.shell(&format!(
-        r#"rm {folder}/q1/*/"$(grep -h '"first_rev": *"5"' {folder}/q1/*/manifest/* | grep -o 'data/[^"]*')""#
-    ))?;
+    let listed = lab.quorate(&["snapshot", "list", &folder, "-o=json"])?.json()?;
+    let fifth = listed.as_array().into_iter().flatten().find(|file| file["firstRevision"] == 5);
+    std::fs::remove_file(
+        kept.path().join(fifth.and_then(|file| file["file"].as_str()).context("no such file")?),
+    )?;
     let later = get("--revision=6")?.done()?;
     ensure!(later.out == "6" && later.err.contains("is missing"), "{later:?}");
     ensure!(get("--at=2099-01-01")?.done()?.err.contains("the backups end there"), "no word about the end");

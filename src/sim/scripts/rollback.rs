@@ -1,5 +1,7 @@
 //! The rollback of an etcd that serves. That no old voter runs beside the new seed is an invariant of the world.
 
+use quorate_core::backup::FileState;
+
 use super::hibernation::saving;
 use super::*;
 
@@ -38,7 +40,7 @@ fn nothing_stops_without_the_data_a_last_backup_and_every_site() {
 
 #[test]
 fn it_ends_whenever_an_agent_is_restarted() {
-    for (after_ms, name) in (0..8_000).step_by(350).zip(THREE.iter().cycle()) {
+    for (after_ms, name) in (0..8_000).step_by(350).chain((50..1_000).step_by(50)).zip(THREE.iter().cycle()) {
         let mut play = saving();
         play.wait(20);
         play.0.truth.disaster = true;
@@ -64,7 +66,11 @@ fn another_site_seeds_if_the_chosen_one_loses_its_backups_after_the_vote() {
         play.record("east").unwrap().epoch.0 == 2
     });
     assert!(voted, "{}", play.story());
-    play.set("east").backups.clear();
+    let now = play.0.now;
+    for folder in play.set("east").backups.values_mut() {
+        folder.deleted_at = Some(now);
+        folder.files.iter_mut().for_each(|file| file.state = FileState::Missing);
+    }
     play.restart("east");
     play.until(120, |p| p.record("east").unwrap().seeded.is_some_and(|new| new.epoch.0 == 3));
     play.settle(3, 120);

@@ -123,7 +123,9 @@ impl Controller {
                 .detail("the present state is backed up before the rollback")
         };
         let view = self.view().ok_or_else(waits)?;
-        let reports = || backup::reachable(view);
+        // A site that has voted for the new epoch no longer answers requests.
+        let answers = |site| view.reachable(site).is_some_and(|seen| seen.record.epoch == self.record.epoch);
+        let reports = || backup::reachable(view).filter(|(site, _)| answers(*site));
         if backup::holders(view, wanted.request, wanted.any).len()
             >= reports().count().clamp(1, backup::SITES)
         {
