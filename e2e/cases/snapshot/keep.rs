@@ -36,11 +36,13 @@ fn lost_files_and_another_history(lab: &Lab) -> Result<usize> {
     keep("5 6 7")?;
     keep("")?;
     let listed = lab.quorate(&["snapshot", "list", &folder, "-o=json"])?.json()?;
-    let fifth = listed.as_array().into_iter().flatten().find(|file| file["firstRevision"] == 5);
+    let files = listed.as_array().context("no list")?;
+    let last = files.iter().filter_map(|file| file["lastRevision"].as_u64()).max().context("no files")?;
+    let fifth = files.iter().find(|file| file["firstRevision"] == last - 2);
     std::fs::remove_file(
         kept.path().join(fifth.and_then(|file| file["file"].as_str()).context("no such file")?),
     )?;
-    let later = get("--revision=6")?.done()?;
+    let later = get(&format!("--revision={}", last - 1))?.done()?;
     ensure!(later.out == "6" && later.err.contains("is missing"), "{later:?}");
     ensure!(get("--at=2099-01-01")?.done()?.err.contains("the backups end there"), "no word about the end");
     get("--epoch=2")?.refused(2, &["no backup of epoch 2"])?;
@@ -50,7 +52,7 @@ fn lost_files_and_another_history(lab: &Lab) -> Result<usize> {
     std::fs::remove_dir_all(lab.path("source"))?;
     lab.start(&host, &[])?;
     lab.serves(&host)?;
-    lab.fill(&host, "other", 8)?;
+    lab.fill(&host, "other", last.try_into()?)?;
     keep("new")?;
     ensure!([get("--epoch=1")?.out, get("--epoch=2")?.out] == ["7", "new"], "two histories are in one epoch");
     Ok(0)
