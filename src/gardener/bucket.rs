@@ -8,23 +8,22 @@ use serde_json::Value;
 
 use crate::refusal::Refusal;
 
-/// A key in the Secret of a provider, the variable for it, and whether it is required.
-type Key = (&'static str, &'static str, bool);
+/// A required key in the Secret of a provider, and the variable for it.
+type Key = (&'static str, &'static str);
 
 const S3: &[Key] = &[
-    ("accessKeyID", "AWS_ACCESS_KEY_ID", true),
-    ("secretAccessKey", "AWS_SECRET_ACCESS_KEY", true),
-    ("region", "AWS_REGION", true),
-    ("endpoint", "AWS_ENDPOINT", false),
+    ("accessKeyID", "AWS_ACCESS_KEY_ID"),
+    ("secretAccessKey", "AWS_SECRET_ACCESS_KEY"),
+    ("region", "AWS_REGION"),
 ];
-const GCS: &[Key] = &[("serviceaccount.json", "GOOGLE_SERVICE_ACCOUNT_KEY", true)];
-const ABS: &[Key] = &[
-    ("storageAccount", "AZURE_STORAGE_ACCOUNT_NAME", true),
-    ("storageKey", "AZURE_STORAGE_ACCOUNT_KEY", true),
-];
+const GCS: &[Key] = &[("serviceaccount.json", "GOOGLE_SERVICE_ACCOUNT_KEY")];
+const ABS: &[Key] =
+    &[("storageAccount", "AZURE_STORAGE_ACCOUNT_NAME"), ("storageKey", "AZURE_STORAGE_ACCOUNT_KEY")];
+/// The regions of AWS that are not below `amazonaws.com`, by their prefix.
+const PARTITIONS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "amazonaws.eu")];
 /// Keys that would change where backups go or how they are protected.
-const UNSUPPORTED: [&str; 5] =
-    ["sseCustomerKey", "trustedCaCert", "insecureSkipVerify", "domain", "storageAPIEndpoint"];
+const UNSUPPORTED: [&str; 4] =
+    ["sseCustomerKey", "trustedCaCert", "insecureSkipVerify", "storageAPIEndpoint"];
 
 /// The store that an `Etcd` names for its backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,17 +51,16 @@ impl Bucket {
         };
         let provider = text("/provider")?;
         let (scheme, keys) = match provider.to_ascii_lowercase().as_str() {
-            "aws" | "s3" => ("s3", S3),
+            "aws" | "s3" | "stackit" => ("s3", S3),
             "gcp" | "gcs" => ("gs", GCS),
             "azure" | "abs" => ("az", ABS),
             _ => {
-                return Err(refuse(format!("provider {provider} is not supported, only aws, gcp and azure")));
+                return Err(refuse(format!(
+                    "provider {provider} is not supported, only aws, gcp, azure and stackit"
+                )));
             }
         };
         let endpoint = text("/endpointOverride").ok().map(str::to_owned);
-        if endpoint.is_some() && keys != S3 {
-            return Err(refuse(format!("{field}.endpointOverride is supported for S3 only")));
-        }
         let of_druid = format!("{scheme}://{}/{}", text("/container")?, text("/prefix")?.trim_matches('/'));
         let (entry, last) = of_druid.rsplit_once('/').unwrap_or_default();
         let url = format!("{entry}/quorate-{}", last.strip_prefix("etcd-").unwrap_or(last));
@@ -78,17 +76,46 @@ impl Bucket {
         if let Some(key) = UNSUPPORTED.into_iter().find(|key| file(key).is_some_and(|text| text != "false")) {
             return Err(refuse(format!("{key} in Secret {} is not supported", self.secret)));
         }
-        let mut variables = BTreeMap::new();
-        for &(key, variable, required) in self.keys {
-            match file(key) {
-                None if required => return Err(refuse(format!("Secret {} has no {key}", self.secret))),
-                found => variables.extend(found.map(|value| (variable.to_owned(), value))),
-            }
+        let account = file("serviceaccount.json").and_then(|text| serde_json::from_str::<Value>(&text).ok());
+        if account.is_some_and(|account| account["type"] == "external_account")
+            || (file("roleARN").is_some() && file("accessKeyID").is_none())
+        {
+            let text =
+                "is for workload identity, which is not supported; give the backups of the seed static keys";
+            return Err(refuse(format!("Secret {} {text}", self.secret)));
         }
-        variables.extend(self.endpoint.clone().map(|endpoint| ("AWS_ENDPOINT".to_owned(), endpoint)));
-        if variables.get("AWS_ENDPOINT").is_some_and(|endpoint| endpoint.starts_with("http://")) {
-            variables.insert("AWS_ALLOW_HTTP".to_owned(), "true".to_owned());
+        let mut variables = BTreeMap::new();
+        for &(key, variable) in self.keys {
+            let value = file(key).ok_or_else(|| refuse(format!("Secret {} has no {key}", self.secret)))?;
+            variables.insert(variable.to_owned(), value);
+        }
+        if let Some((variable, url)) = self.endpoint(file) {
+            if self.keys == S3 && url.starts_with("http://") {
+                variables.insert("AWS_ALLOW_HTTP".to_owned(), "true".to_owned());
+            }
+            variables.insert(variable.to_owned(), url);
         }
         Ok(variables)
+    }
+
+    /// The variable for the endpoint, and its value, unless it is the default of the provider.
+    fn endpoint(&self, file: impl Fn(&str) -> Option<String>) -> Option<(&'static str, String)> {
+        let given = self.endpoint.clone();
+        Some(match self.keys {
+            // Gardener names the JSON API, and the XML API is at the root of that host.
+            GCS => {
+                ("GOOGLE_BASE_URL", given?.trim_end_matches('/').trim_end_matches("/storage/v1").to_owned())
+            }
+            ABS => {
+                let of_domain = || Some(format!("https://{}.{}", file("storageAccount")?, file("domain")?));
+                ("AZURE_STORAGE_ENDPOINT", given.or_else(of_domain)?)
+            }
+            _ => {
+                let region = file("region")?;
+                let partition = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix));
+                let of_region = partition.map(|(_, domain)| format!("https://s3.{region}.{domain}"));
+                ("AWS_ENDPOINT", given.or_else(|| file("endpoint")).or(of_region)?)
+            }
+        })
     }
 }

@@ -127,13 +127,65 @@ fn every_field_that_would_be_ignored_is_named() {
 }
 
 #[test]
+fn an_empty_storage_class_is_the_default_one() {
+    for (given, class) in [("", Value::Null), ("fast", json!("fast"))] {
+        let mut etcd = etcd(1);
+        etcd.data["spec"]["storageClass"] = json!(given);
+        assert_eq!(translated(&etcd, None).unwrap().data["spec"]["kubernetes"]["storage"]["class"], class);
+    }
+}
+
+fn variables_of(store: &Value, files: &[(&str, &str)]) -> Result<BTreeMap<String, String>, String> {
+    let files = files.iter().map(|(key, text)| ((*key).to_owned(), ByteString(text.as_bytes().to_vec())));
+    let (bucket, data) = (Bucket::of(store, "store").unwrap(), Some(files.collect()));
+    assert!(bucket.url.ends_with("://seed/shoot--1/quorate-main"), "{}", bucket.url);
+    bucket.variables(&Secret { data, ..Secret::default() }).map_err(|refusal| refusal.description)
+}
+
+#[test]
+fn the_domain_of_azure_is_its_endpoint() {
+    for domain in ["blob.core.windows.net", "blob.core.chinacloudapi.cn"] {
+        let files = [("storageAccount", "seed"), ("storageKey", "a2V5"), ("domain", domain)];
+        assert_eq!(
+            variables_of(&store("azure"), &files).unwrap()["AZURE_STORAGE_ENDPOINT"],
+            format!("https://seed.{domain}")
+        );
+    }
+}
+
+#[test]
+fn partitions_and_regional_buckets_have_their_own_endpoints() {
+    for (provider, region, given, endpoint) in [
+        ("aws", "eu-west-1", "", None),
+        ("aws", "cn-north-1", "", Some("https://s3.cn-north-1.amazonaws.com.cn")),
+        ("aws", "eusc-de-east-1", "", Some("https://s3.eusc-de-east-1.amazonaws.eu")),
+        ("aws", "cn-north-1", "https://s3.test", Some("https://s3.test")),
+        ("stackit", "eu01", "https://s3.test", Some("https://s3.test")),
+    ] {
+        let files = [("accessKeyID", "a"), ("secretAccessKey", "b"), ("region", region), ("endpoint", given)];
+        assert_eq!(
+            variables_of(&store(provider), &files).unwrap().remove("AWS_ENDPOINT").as_deref(),
+            endpoint
+        );
+    }
+    let mut regional = store("gcp");
+    regional["endpointOverride"] = json!("https://storage.test/storage/v1/");
+    let variables = variables_of(&regional, &[("serviceaccount.json", "{}")]).unwrap();
+    assert_eq!(variables["GOOGLE_BASE_URL"], "https://storage.test");
+}
+
+#[test]
+fn workload_identity_is_refused_by_name() {
+    for (provider, file) in
+        [("gcp", ("serviceaccount.json", r#"{"type": "external_account"}"#)), ("aws", ("roleARN", "arn"))]
+    {
+        assert!(variables_of(&store(provider), &[file]).unwrap_err().contains("workload identity"));
+    }
+}
+
+#[test]
 fn the_secrets_of_providers_become_variables() {
-    let variables = |provider, files: &[(&str, &str)]| {
-        let files = files.iter().map(|(key, text)| ((*key).to_owned(), ByteString(text.as_bytes().to_vec())));
-        let (bucket, data) = (Bucket::of(&store(provider), "store").unwrap(), Some(files.collect()));
-        assert!(bucket.url.ends_with("://seed/shoot--1/quorate-main"), "{}", bucket.url);
-        bucket.variables(&Secret { data, ..Secret::default() }).map_err(|refusal| refusal.description)
-    };
+    let variables = |provider, files: &[(&str, &str)]| variables_of(&store(provider), files);
     let s3 = [("accessKeyID", "a\n"), ("secretAccessKey", "b"), ("region", "c"), ("sseCustomerKey", "d")];
     assert_eq!(variables("aws", &s3[..3]).unwrap()["AWS_ACCESS_KEY_ID"], "a");
     assert_eq!(variables("aws", &s3[..2]).unwrap_err(), "Secret etcd-backup has no region");

@@ -102,13 +102,15 @@ fn workload(etcd: &DynamicObject, namespace: &Namespace) -> Value {
     let mut labels = service["labels"].as_object().cloned().unwrap_or_default();
     labels.insert("app.kubernetes.io/name".to_owned(), format!("{name}-client").into());
     labels.insert("app.kubernetes.io/part-of".to_owned(), name.as_str().into());
+    // An empty class means the default one here, but for Kubernetes a claim that is never provisioned.
+    let class = |field: &str| spec[field].as_str().filter(|class| !class.is_empty());
     let given = &placed["topologySpreadConstraints"];
     json!({
-        "storage": {"class": spec["storageClass"], "size": quantity(&spec["storageCapacity"])},
+        "storage": {"class": class("storageClass"), "size": quantity(&spec["storageCapacity"])},
         "resources": spec["etcd"]["resources"],
         "pods": {
             "labels": spec["labels"], "annotations": spec["annotations"],
-            "priorityClassName": spec["priorityClassName"].as_str().filter(|class| !class.is_empty()),
+            "priorityClassName": class("priorityClassName"),
             "affinity": placed["affinity"], "tolerations": placed["tolerations"],
             "topologySpreadConstraints": if given.is_null() { spread(namespace) } else { given.clone() },
         },
