@@ -9,6 +9,7 @@ use quorate_backup::store::{Object, Store};
 
 use crate::bucket::Bucket;
 use crate::origin::{Initial, NewestBackup, named_final};
+use crate::tombstone::{self, is_tombstone};
 
 /// The folder of the objects that say which `Etcd` has started from which backup.
 const RESTORED: &str = "restored/";
@@ -43,7 +44,9 @@ impl Entry {
             if let Some(key) = keys.iter().find(|key| key.contains("/q1/")) {
                 return Err(Fault::new(format!("{} has a folder for each site, as in {key}", store.url())));
             }
-            let Some(first) = keys.iter().find(|key| !key.starts_with(RESTORED)) else { continue };
+            let Some(first) = keys.iter().find(|key| !key.starts_with(RESTORED) && !is_tombstone(key)) else {
+                continue;
+            };
             let (location, before) = (Location::of(store.clone()).await.map_err(failed)?, all.len());
             all.extend(
                 location
@@ -63,6 +66,13 @@ impl Entry {
         let key = format!("{RESTORED}{}", backup.revision);
         self.own.create(&key, uid.to_owned().into()).await.map_err(failed)?;
         Ok(self.own.read(&key).await.map_err(failed)? != uid.as_bytes())
+    }
+
+    /// Marks the backups of etcd-backup-restore as outdated.
+    pub(crate) async fn write_tombstone(&self) -> Result<(), Fault> {
+        let objects = self.of_druid.list("").await.map_err(failed)?;
+        let key = tombstone::key(objects.iter().map(|object| object.key.as_str()));
+        self.of_druid.create(&key, tombstone::TEXT.into()).await.map(drop).map_err(failed)
     }
 
     /// Copies what the other entry lacks, until it lacks nothing. Nothing is overwritten.
@@ -139,6 +149,27 @@ mod tests {
         put(new.path(), FULL, b"another");
         assert!(from.copy_to(&to).await.unwrap_err().to_string().contains("differs"));
         assert_eq!(fs::read(new.path().join(FULL)).unwrap(), b"another");
+    }
+
+    #[tokio::test]
+    async fn a_tombstone_follows_the_newest_file_once_and_is_no_backup() {
+        let root = tempfile::tempdir().unwrap();
+        let entry = entry(root.path());
+        entry.write_tombstone().await.unwrap();
+        assert_eq!(entry.newest().await.unwrap(), None);
+        put(root.path(), FULL, b"data");
+        put(root.path(), "etcd-main/v2/Incr-00000010-00000012-1700000005.gz", b"data");
+        let before = entry.newest().await.unwrap();
+        for _ in 0..2 {
+            entry.write_tombstone().await.unwrap();
+        }
+        assert_eq!(entry.newest().await.unwrap(), before);
+        let keys = entry.of_druid.list("").await.unwrap().into_iter().map(|object| object.key);
+        assert_eq!(
+            keys.filter(|key| is_tombstone(key)).collect::<Vec<_>>(),
+            ["00000001-0", "00000013-1700000005"]
+                .map(|at| format!("v2/Full-00000000-{at}.superseded_by_quorate"))
+        );
     }
 
     #[tokio::test]

@@ -25,14 +25,14 @@ use quorate_link::causes::chain;
 use quorate_link::durable;
 use serde_json::{Value, json};
 
-use crate::api::{MANAGER, OPERATION, metadata, resource};
+use crate::api::{MANAGER, metadata, resource};
 use crate::bucket::Bucket;
 use crate::entry::Entry;
 use crate::origin::{CONFIRM, Initial};
 use crate::refusal::{Refusal, Stop};
-use crate::seed::{RECONCILE_RETRY, RESYNC, Seed};
+use crate::seed::{RECONCILE_RETRY, RESYNC, Seed, acknowledge};
 use crate::translate::{self, translate};
-use crate::{migration, network, report};
+use crate::{migration, network, report, tombstone};
 use druid::Adopted;
 
 /// Interval of passes during an adoption: the pods of etcd-druid are not watched.
@@ -96,22 +96,11 @@ pub(crate) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
     };
     let status =
         report::of_etcd(&etcd, federation.as_ref(), &refusals, adopting.as_deref(), &seed.site, &now());
-    let written = seed.report("Etcd", &etcd, status).await?;
+    let written = seed.report(&resource("Etcd"), &etcd, status).await?;
     if !refusals.is_empty() {
         return Ok(Action::requeue(RECONCILE_RETRY));
     }
-    // Last, and not if gardenlet has changed the object since.
-    if written.annotations().contains_key(OPERATION)
-        && written.metadata.generation == etcd.metadata.generation
-    {
-        let metadata =
-            json!({"resourceVersion": written.resource_version(), "annotations": {OPERATION: null}});
-        let patch = Patch::Merge(json!({"metadata": metadata}));
-        match etcds.patch(&etcd.name_any(), &PatchParams::default(), &patch).await {
-            Err(kube::Error::Api(status)) if status.code == 409 => {}
-            patched => drop(patched?),
-        }
-    }
+    acknowledge(&etcds, &etcd, &written).await?;
     Ok(Action::requeue(if adopting.is_some() { ADOPTION_INTERVAL } else { RESYNC }))
 }
 
@@ -168,7 +157,35 @@ impl Pass<'_> {
             }
             federation["metadata"]["annotations"] = json!({names::INITIAL: initial});
         }
-        self.write(federation, bucket.as_ref()).await.map(Some)
+        // Not during a hibernation, in which the operator may hand the data over.
+        let runs = federation["spec"]["hibernate"] != true;
+        let marked = match before.filter(|_| runs).zip(bucket.as_ref()) {
+            Some((before, store)) => self.write_tombstone(before, store).await,
+            None => Ok(None),
+        };
+        if let Ok(Some(folder)) = marked {
+            federation["metadata"]["annotations"][tombstone::WRITTEN] = json!(folder);
+        }
+        // The members get their spec also while the bucket fails.
+        let written = self.write(federation, bucket.as_ref()).await?;
+        marked?;
+        Ok(Some(written))
+    }
+
+    /// Returns the folder that has the tombstone; none before the bootstrap, until which its backups are current.
+    async fn write_tombstone<'a>(
+        &self,
+        federation: &DynamicObject,
+        (variables, bucket): &'a Store,
+    ) -> Result<Option<&'a str>, Refusal> {
+        if federation.annotations().get(tombstone::WRITTEN) != Some(&bucket.of_druid) {
+            if federation.data["status"]["clusterId"].is_null() {
+                return Ok(None);
+            }
+            let write = async { Entry::open(bucket, variables)?.write_tombstone().await };
+            self.with_timeout(bucket, write).await?;
+        }
+        Ok(Some(&bucket.of_druid))
     }
 
     /// Applies a Secret that is deleted together with the `Etcd`.

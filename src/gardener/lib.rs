@@ -1,12 +1,13 @@
 //! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
 //! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
-//! [`migration`], [`network`] and [`report`] are pure.
+//! [`migration`], [`network`], [`tombstone`] and [`report`] are pure.
 
 mod adoption;
 mod api;
 mod bucket;
 mod entry;
 mod etcd;
+mod extension;
 mod migration;
 mod network;
 mod origin;
@@ -17,6 +18,7 @@ mod seed;
 mod task;
 #[cfg(test)]
 mod tests;
+mod tombstone;
 mod translate;
 
 use std::sync::Arc;
@@ -79,6 +81,9 @@ async fn run(client: &Client, config: &SiteConfig) {
                 within.into_iter().map(|etcd| ObjectRef::from_obj_with(&*etcd, resource("Etcd")))
             });
         }
+        let extensions = seed.api(namespace, &extension::resource());
+        let extensions = Controller::new_with(extensions, listed.clone(), extension::resource());
+        all.push(follow(extensions, |one, seed| extension::reconcile(one, seed).boxed(), Arc::clone(&seed)));
         let tasks = Controller::new_with(seed.api(namespace, &tasks), listed, tasks);
         all.push(follow(etcds, |etcd, seed| etcd::reconcile(etcd, seed).boxed(), Arc::clone(&seed)));
         all.push(follow(tasks, |task, seed| task::reconcile(task, seed).boxed(), Arc::clone(&seed)));

@@ -1,4 +1,4 @@
-//! The context of all reconciles: the Gardener seed, and the requests that both controllers send to it.
+//! The context of all reconciles: the Gardener seed, and the requests that its controllers send to it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use kube::{Client, ResourceExt as _};
 use quorate_core::id::SiteName;
 use serde_json::{Value, json};
 
-use crate::api::{GROUP, MANAGER, VERSION, is_up, resource};
+use crate::api::{MANAGER, OPERATION, is_up};
 use crate::bucket::Bucket;
 use crate::refusal::{Refusal, Stop};
 
@@ -61,18 +61,40 @@ impl Seed {
         Ok(bucket.variables(&secrets.get_opt(&bucket.secret).await?.ok_or_else(missing)?)?)
     }
 
-    /// Replaces the status of an object of etcd-druid.
+    /// Replaces the status of an object of gardenlet.
     pub(crate) async fn report(
         &self,
-        kind: &str,
+        resource: &ApiResource,
         object: &DynamicObject,
         status: Value,
     ) -> kube::Result<DynamicObject> {
         let patch = json!({
-            "apiVersion": format!("{GROUP}/{VERSION}"), "kind": kind,
+            "apiVersion": resource.api_version, "kind": resource.kind,
             "metadata": {"name": object.name_any(), "uid": object.uid()}, "status": status,
         });
-        let api = self.api(object.namespace().as_deref(), &resource(kind));
+        let api = self.api(object.namespace().as_deref(), resource);
         api.patch_status(&object.name_any(), &PatchParams::apply(MANAGER).force(), &Patch::Apply(patch)).await
+    }
+}
+
+/// Removes the request of gardenlet once the status is `written`, unless the object has changed since it was `read`.
+pub(crate) async fn acknowledge(
+    api: &Api<DynamicObject>,
+    read: &DynamicObject,
+    written: &DynamicObject,
+) -> kube::Result<()> {
+    let same = written.metadata.generation == read.metadata.generation
+        && written.annotations() == read.annotations();
+    if !same || !written.annotations().contains_key(OPERATION) {
+        return Ok(());
+    }
+    let metadata = json!({"resourceVersion": written.resource_version(), "annotations": {OPERATION: null}});
+    match api
+        .patch(&read.name_any(), &PatchParams::default(), &Patch::Merge(json!({"metadata": metadata})))
+        .await
+    {
+        // The change causes another pass.
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        patched => patched.map(drop),
     }
 }

@@ -11,6 +11,7 @@ use quorate_agent::fault::Fault;
 use quorate_kubernetes::client::now;
 use quorate_link::clock::Clock;
 
+use crate::api::resource;
 use crate::bucket::Bucket;
 use crate::entry::Entry;
 use crate::refusal::{Refusal, Stop};
@@ -33,7 +34,8 @@ pub(crate) async fn reconcile(task: Arc<DynamicObject>, seed: Arc<Seed>) -> kube
         Err(Stop::Refused(mut refusals)) => Copied::Refused(refusals.swap_remove(0)),
         Err(Stop::Failed(error)) => return Err(error),
     };
-    seed.report("EtcdCopyBackupsTask", &task, report::of_copy(&task, &copied, &seed.site, &now())).await?;
+    let status = report::of_copy(&task, &copied, &seed.site, &now());
+    seed.report(&resource("EtcdCopyBackupsTask"), &task, status).await?;
     Ok(Action::requeue(RECONCILE_RETRY))
 }
 

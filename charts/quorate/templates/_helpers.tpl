@@ -350,6 +350,13 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 - apiGroups: [druid.gardener.cloud]
   resources: [etcds/status, etcdcopybackupstasks/status]
   verbs: [patch]
+- apiGroups: [extensions.gardener.cloud]
+  resources: [extensions]
+  # patch: the annotation with which gardenlet requests an operation
+  verbs: [list, watch, patch]
+- apiGroups: [extensions.gardener.cloud]
+  resources: [extensions/status]
+  verbs: [patch]
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get, list, watch]

@@ -65,6 +65,13 @@ spec:
       expression: >-
         !has(request.userInfo.groups) || !request.userInfo.groups.exists(group,
         group in ["system:nodes", "system:serviceaccounts:kube-system"])
+    {{- if .Values.gardener.enabled }}
+    # The forced deletion of a shoot deletes them before the namespace.
+    - name: not-a-deletion-by-gardenlet
+      expression: >-
+        !(request.userInfo.username == "system:serviceaccount:garden:gardenlet" && request.operation == "DELETE"
+        && request.resource.resource in ["secrets", "configmaps"])
+    {{- end }}
   variables:
     - name: wasReleased
       expression: >-

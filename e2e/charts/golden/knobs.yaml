@@ -1056,6 +1056,13 @@ rules:
   - apiGroups: [druid.gardener.cloud]
     resources: [etcds/status, etcdcopybackupstasks/status]
     verbs: [patch]
+  - apiGroups: [extensions.gardener.cloud]
+    resources: [extensions]
+    # patch: the annotation with which gardenlet requests an operation
+    verbs: [list, watch, patch]
+  - apiGroups: [extensions.gardener.cloud]
+    resources: [extensions/status]
+    verbs: [patch]
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get, list, watch]
@@ -1691,6 +1698,11 @@ spec:
       expression: >-
         !has(request.userInfo.groups) || !request.userInfo.groups.exists(group,
         group in ["system:nodes", "system:serviceaccounts:kube-system"])
+    # The forced deletion of a shoot deletes them before the namespace.
+    - name: not-a-deletion-by-gardenlet
+      expression: >-
+        !(request.userInfo.username == "system:serviceaccount:garden:gardenlet" && request.operation == "DELETE"
+        && request.resource.resource in ["secrets", "configmaps"])
   variables:
     - name: wasReleased
       expression: >-
