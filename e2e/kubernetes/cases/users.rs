@@ -67,7 +67,9 @@ fn liveness(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         app.put("/a/key", "v").await?;
 
         apply("app", json!({"validity": "2h", "secret": {"name": "moved"}}), "Ready").await?;
-        ensure!(secret("app-etcd").await?.is_none(), "the earlier Secret stays");
+        // The garbage collector completes its deletion.
+        let gone = async || Ok(secret("app-etcd").await?.is_none().then_some(()));
+        until("the end of the earlier Secret", SOON, gone).await?;
         east.kubectl(&["annotate", "secret", "moved", "-n", namespace(), "quorate.dev/unprotected=true"])
             .await?;
         east.kubectl(&["delete", "secret", "moved", "-n", namespace()]).await?;
