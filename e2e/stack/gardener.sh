@@ -24,6 +24,8 @@ done
 "$stack/setup.sh" build cluster >/dev/null
 cd "$root"
 gardener=$("$stack/build.sh" gardener)
+ETCDBRCTL=$("$stack/build.sh" etcdbrctl)/etcdbrctl
+export ETCDBRCTL
 PATH=$("$stack/build.sh" helm):$("$stack/build.sh" kubernetes):$PATH
 image_of() { "$("$stack/etcd.sh" --tools "$1")/etcd" --version | sed -n 's|^etcd Version: *|quorate.test/etcd:|p'; }
 work=$(mktemp -d)
@@ -34,7 +36,7 @@ e2e/kubernetes/images.sh pause coredns gofakes3 etcd-3.5 etcd-3.6 quorate | xarg
 if [[ -n $druid ]]; then
   # Both write into their home folder.
   echo 'nonroot:x:65532:65532::/home/nonroot:' >"$work/passwd"
-  for program in "$QUORATE_DRUID/etcd-wrapper" "$("$stack/build.sh" etcdbrctl)/etcdbrctl"; do
+  for program in "$QUORATE_DRUID/etcd-wrapper" "$ETCDBRCTL"; do
     name=$(basename "$program")
     e2e/kubernetes/image.sh "quorate.test/$name:1" "$QUORATE_IMAGES/$name.tar" "/$name" "$program=/$name" \
       "$work/passwd=/etc/passwd" =/home/nonroot

@@ -1,6 +1,7 @@
 // gardener SUITE: drives gardenlet's own component packages, unchanged, against the context "seed" of KUBECONFIG. It has
 // to run where the names of Services resolve. BUCKET is the URL of an S3 server with the buckets "backups" and "second";
-// QUORATE is the path of that program; the working directory is the root of the project. The last line is JSON.
+// QUORATE and ETCDBRCTL are the paths of those programs; the working directory is the root of the project. The last line
+// is JSON.
 package main
 
 import (
@@ -67,6 +68,9 @@ var suites = map[string]suite{
 	"quorate": {run: (*shoot).inTurn, cases: slices.Concat(life, []test{
 		{"policies", (*shoot).policies},
 		{"refusals", (*shoot).refusals},
+		{"extension", (*shoot).extension},
+		{"forced_deletion", (*shoot).forcedDeletion},
+		{"no_empty_etcd_for_druid", (*shoot).closedToDruid},
 		{"provided_certificates", (*shoot).provided},
 		{"backups_of_druid", (*shoot).fromDruid},
 	}, end)},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
@@ -61,6 +62,32 @@ func (s *shoot) migrate(ctx context.Context) error {
 	return errors.Join(expect(s.druid || s.keys.cluster != cluster, "the cluster id is the old one"), s.underLoad(ctx, s.deployMain(3)))
 }
 
+// restoreAsDruid restores the shoot's bucket with the sidecar of etcd-druid.
+func (s *shoot) restoreAsDruid(ctx context.Context) (err error) {
+	folder, err := os.MkdirTemp("", "druid")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(folder)) }()
+	credentials := fmt.Appendf(nil,
+		`{"accessKeyID": "test", "secretAccessKey": "test", "region": "us-east-1", "s3ForcePathStyle": true, "endpoint": %q}`,
+		os.Getenv("BUCKET"))
+	if err := os.WriteFile(folder+"/s3.json", credentials, 0o600); err != nil {
+		return err
+	}
+	command := exec.CommandContext(ctx, os.Getenv("ETCDBRCTL"), "restore", "--storage-provider=S3", "--store-container="+s.bucket,
+		"--store-prefix="+s.entry+"/etcd-main", "--store-endpoint-override="+os.Getenv("BUCKET"), "--snapstore-temp-directory="+folder)
+	command.Dir, command.Env = folder, []string{"HOME=" + folder, "AWS_APPLICATION_CREDENTIALS_JSON=" + folder + "/s3.json"}
+	output, err := command.CombinedOutput()
+	return expect(err == nil, "%w: %s", err, output)
+}
+
+// closedToDruid: once quorate runs an etcd, a seed with etcd-druid must start it neither empty nor from earlier backups.
+func (s *shoot) closedToDruid(ctx context.Context) error {
+	err := s.restoreAsDruid(ctx)
+	return expect(err != nil && strings.Contains(err.Error(), "unsupported Compression Policy"), "etcd-backup-restore ends with: %v", err)
+}
+
 // fromDruid: the former seed had etcd-druid, and was lost before a final snapshot.
 func (s *shoot) fromDruid(ctx context.Context) error {
 	moved := s.sibling()
@@ -109,5 +136,5 @@ func (s *shoot) fromDruid(ctx context.Context) error {
 		}
 		return expect(len(last.Kvs) == 1 && last.Kvs[0].ModRevision == 411, "the last change is %v", last.Kvs)
 	}
-	return steps(ctx, main.Deploy, refused, confirm, main.Wait, restored, main.Destroy, moved.end)
+	return steps(ctx, main.Deploy, refused, moved.restoreAsDruid, confirm, main.Wait, restored, moved.closedToDruid, main.Destroy, moved.end)
 }

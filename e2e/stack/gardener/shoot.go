@@ -15,6 +15,7 @@ import (
 	"github.com/gardener/gardener/pkg/component"
 	"github.com/gardener/gardener/pkg/component/autoscaling/vpa"
 	"github.com/gardener/gardener/pkg/component/etcd/etcd"
+	"github.com/gardener/gardener/pkg/component/extensions/crds"
 	"github.com/gardener/gardener/pkg/component/observability/monitoring/prometheusoperator"
 	"github.com/gardener/gardener/pkg/utils/kubernetes/health"
 	secretsutils "github.com/gardener/gardener/pkg/utils/secrets"
@@ -79,10 +80,11 @@ func newShoot(ctx context.Context, seed string) (*shoot, error) {
 	druid, first := etcd.NewCRD(c, s.seed)
 	autoscaler, second := vpa.NewCRD(c, nil)
 	monitoring, third := prometheusoperator.NewCRDs(c)
-	if err := errors.Join(first, second, third); err != nil {
+	extensions, fourth := crds.NewCRD(c, true, false)
+	if err := errors.Join(first, second, third, fourth); err != nil {
 		return nil, err
 	}
-	for _, definitions := range []component.DeployWaiter{druid, autoscaler, monitoring} {
+	for _, definitions := range []component.DeployWaiter{druid, autoscaler, monitoring, extensions} {
 		if err := steps(ctx, definitions.Deploy, definitions.Wait); err != nil {
 			return nil, err
 		}
@@ -147,6 +149,8 @@ func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
 		Role: role, Class: etcd.ClassNormal, Replicas: &replicas, StorageCapacity: "10Gi",
 		DefragmentationSchedule: new("7 3 * * *"), RuntimeKubernetesVersion: s.seed, PriorityClassName: priority,
 		HighAvailabilityEnabled: replicas > 1, TopologyAwareRoutingEnabled: replicas > 1,
+		// As the webhooks of AWS, GCP and Azure set it where no class is configured.
+		StorageClassName: new(""),
 	}
 	if role == constants.ETCDRoleMain {
 		values.Class, values.StorageCapacity = etcd.ClassImportant, "25Gi"
