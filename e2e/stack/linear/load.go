@@ -20,6 +20,8 @@ const (
 	size = 10 << 10
 	// Parallel requests while these data are written.
 	atOnce = 64
+	// How often each of these requests is tried.
+	attempts = 10
 	// The time to live of leases, s: longer than any test.
 	ttl = 24 * 3600
 	// Clients that write, and how often each does.
@@ -124,14 +126,20 @@ func load(args []string) error {
 	return err
 }
 
-// Calls a function with each number below count, several in parallel; returns the first error.
+// Calls a function with each number below count, several in parallel; returns the first error that persists. The
+// initial data are written as fast as the disk allows, so etcd may time a request out.
 func many(count int, do func(int) error) error {
 	var doing sync.WaitGroup
 	errs := make(chan error, atOnce)
 	for first := range atOnce {
 		doing.Go(func() {
 			for number := first; number < count; number += atOnce {
-				if err := do(number); err != nil {
+				err := do(number)
+				for attempt := 1; err != nil && attempt < attempts; attempt++ {
+					time.Sleep(time.Second)
+					err = do(number)
+				}
+				if err != nil {
 					errs <- err
 					return
 				}

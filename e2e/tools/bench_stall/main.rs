@@ -240,6 +240,8 @@ async fn backups(sites: &Sites, begun: i64) -> Result<Made> {
             files.extend(entry.segment.as_ref().map(|file| ((created(entry), file.id.clone()), file.kind)));
         }
     }
+    let listed = files.iter().map(|((at, _), kind)| format!("{kind:?} {}", at - begun));
+    eprintln!("backups, in seconds after the start: {}", listed.collect::<Vec<_>>().join(", "));
     let times = || files.keys().map(|(at, _)| *at);
     let ends = times().chain([Clock::unix_seconds().cast_signed()]);
     let gap_s = [begun].into_iter().chain(times()).zip(ends).map(|(from, to)| to - from).max().unwrap_or(0);
