@@ -107,6 +107,7 @@
     - {figure: put_max_ms, at_most: 300, above: bare_put_max_ms, what: slowest write}
     - {figure: keepalive_max_ms, at_most: 1500, what: slowest renewal of a lease}
     - {figure: failed, at_most: 4, above: bare_failed, what: "failed writes; a change of leader may drop one of each of the four writers"}
+    - {figure: backup_gap_s, at_most: 60, what: "longest time without a new backup, at an interval of 30 s"}
     - {figure: members_compared, at_least: 1, what: members whose data were compared with the leader's}
     - {figure: full_backups, at_least: 1, what: full snapshots during the run}
     - {figure: incremental_backups, at_least: 0.5, times: backup_intervals, what: incremental backups during the run}

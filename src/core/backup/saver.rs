@@ -205,8 +205,8 @@ impl BackupState {
         let continued = set.filter(|set| {
             set.is_whole()
                 && saver.closed != Some(set.head.set)
-                && (!outdated || saver.making_full)
-                && job.elsewhere <= set.last().last
+                // A set that has to be replaced gets the keys until its successor is made.
+                && (saver.making_full || (!outdated && job.elsewhere <= set.last().last))
                 && set.head.keys == fingerprint(job.assignment.spec.recipients())
         });
         let wanted = set.and_then(|set| job.wanted.left(epoch, set.head.file.last, set.last().last));

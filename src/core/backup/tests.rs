@@ -208,6 +208,20 @@ fn keys_are_saved_during_the_full_snapshot_for_new_users_and_serve_no_request() 
 }
 
 #[test]
+fn a_new_leader_that_lacks_the_last_files_saves_keys_during_its_full_snapshot() {
+    for (last_changes, meanwhile) in [(Some(true), CHANGES), (None, None)] {
+        let mut site = Site::with(three_files(), 12);
+        site.job.elsewhere = Revision(11);
+        site.local.load(Uid(0), Ok(Arc::new(three_files())));
+        let round = site.local.round(&site.job, site.now).unwrap();
+        let evidence = Evidence { cluster: CLUSTER, revision: Revision(12), hash: None, last_changes };
+        let reading = Reading { applied: Index(20), auth: Some(site.auth), evidence };
+        assert_eq!(Some(site.local.plan(&round, &reading, site.now.ms)), FULL);
+        assert_eq!(site.after(60), meanwhile);
+    }
+}
+
+#[test]
 fn a_set_is_continued_only_by_an_etcd_that_holds_its_last_state() {
     let label = Some(Plan::Label(Some((Epoch(1), Revision(9)))));
     for (revision, last_changes, plan) in
