@@ -13,15 +13,17 @@ pub mod standby;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures::{Stream, StreamExt as _, pin_mut};
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
 use quorate_backup::encryption::Identities;
 use quorate_backup::incoming::{Incoming, key};
+use quorate_backup::room::reserve;
 use quorate_backup::store::Store;
 use quorate_core::backup::{BackupJob, BackupState, Copies, Depth, Sets, Wanted};
+use quorate_core::federation::spec::LocalCopies;
 use quorate_core::id::{Epoch, FederationKey, FileId, Revision, SiteName, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::clock::Clock;
@@ -34,8 +36,6 @@ use tokio::sync::{Notify, watch};
 use crate::fault::Fault;
 use repository::Repository;
 
-/// This much of a disk stays free, or a twentieth of it if that is less.
-const FREE: u64 = 1 << 30;
 /// The answer to an offer for a restore that comes too early.
 pub(crate) const STILL_READING: &str = "the files here are not read for this restore yet";
 
@@ -52,6 +52,8 @@ pub(crate) struct Inner {
     pub(crate) clock: Clock,
     /// The size limit, in bytes.
     most: AtomicU64,
+    /// [`Offer::newest_only`], at a standby replica.
+    newest_only: AtomicBool,
     pub(crate) job: watch::Sender<BackupJob>,
     local: Mutex<BackupState>,
     repository: Mutex<Option<Arc<Repository>>>,
@@ -102,6 +104,7 @@ impl LocalBackups {
             program,
             clock: Clock::start(),
             most: AtomicU64::new(u64::MAX),
+            newest_only: AtomicBool::new(false),
             job: watch::Sender::default(),
             held: watch::Sender::new(local.copies()),
             local: Mutex::new(local),
@@ -200,6 +203,12 @@ impl LocalBackups {
     /// Sets the size limit in bytes.
     pub fn set_size_limit(&self, bytes: u64) {
         self.0.most.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether only the newest verified set is kept.
+    pub(crate) fn keeps_newest_only(&self) -> bool {
+        self.0.newest_only.load(Ordering::Relaxed)
+            || self.0.job.borrow().assignment.spec.local_copies == Some(LocalCopies::Newest)
     }
 
     /// Sets what blocks the copy to a site, a pod or a store, or that nothing does any more.
@@ -358,7 +367,8 @@ impl LocalBackups {
         durable::create_folder(&self.0.folder).map_err(|error| Fault::from_error(&error))?;
         let disk = rustix::fs::statvfs(&self.0.folder).map_err(|error| Fault::from_error(&error))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        let kept = FREE.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
+        let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+        let kept = reserve(size, self.keeps_newest_only().then_some(needed));
         let lacking = kept.saturating_add(bytes).saturating_sub(free);
         if lacking > 0 && !Box::pin(self.evict(lacking)).await {
             return Err(Fault::new(format!(
@@ -397,6 +407,9 @@ pub struct Offer {
     /// The restore that needs the files, by its epoch. The answer waits until the files there were read for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Epoch>,
+    /// For a standby replica: only the newest verified set is kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub newest_only: bool,
     /// For a standby replica: the federation was deleted on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,

@@ -55,13 +55,16 @@ struct Certificate {
 /// The name of a gauge of each federation, its unit, its meaning, and its value.
 type Derived = (&'static str, Option<Unit>, &'static str, fn(&Status) -> i64);
 
-const GAUGES: [Derived; 13] = [
+const GAUGES: [Derived; 14] = [
     ("voters", None, "Voters of a federation", |s| whole(s.arithmetic.voters)),
     ("voters_alive", None, "Alive voters of a federation", |s| whole(s.arithmetic.alive)),
     ("margin", None, "Alive voters minus quorum; negative means quorum lost", |s| s.arithmetic.margin),
     ("backup_ready", None, "Whether enough sites hold recent backups (condition BackupReady)", |s| {
         let ready = |c: &Condition| c.kind == ConditionType::BackupReady && c.status == ConditionStatus::True;
         s.conditions.iter().any(ready).into()
+    }),
+    ("backup_disabled", None, "Whether the spec has turned backups off", |s| {
+        s.conditions.iter().any(|c| c.reason == quorate_core::reason::Code::NoBackup.name()).into()
     }),
     ("backup_revision", None, "Latest revision that is backed up at enough sites", |s| {
         s.backup.revision.map_or(0, whole)

@@ -1,5 +1,11 @@
 //! Decides how a continuous backup stays within its share of a disk. Pure.
 
+/// The bytes of an agent's disk that a backup has to leave free. A federation that is `sharing` the disk with so many
+/// bytes leaves half as many in addition, so the largest one is refused while there is room for smaller ones.
+pub fn reserve(disk: u64, sharing: Option<u64>) -> u64 {
+    (disk / 20).min(1 << 30) + sharing.unwrap_or(0) / 2
+}
+
 /// The sizes that matter, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Room {
@@ -67,4 +73,13 @@ fn the_next_full_snapshot_always_fits() {
         assert_eq!(room.admits(full * 3 / 2, 2_000), Ok(()));
         assert!(room.admits(full, 4_000).is_err() && room.admits(600, 0).is_err());
     }
+}
+
+#[test]
+fn a_federation_that_fills_its_share_leaves_room_for_the_others() {
+    let (disk, others) = (10_000, 4_000);
+    let largest =
+        (0..disk).take_while(|used| others + used + reserve(disk, Some(*used)) <= disk).last().unwrap();
+    // One of the others has 500 bytes, and makes its next full snapshot.
+    assert!(others + largest + 500 + reserve(disk, Some(1_000)) <= disk, "{largest}");
 }

@@ -5,7 +5,9 @@
 
 mod environment;
 mod paced;
+mod provider;
 mod survey;
+mod workload_identity;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -169,8 +171,11 @@ impl Store {
             return Ok(Self { url, prefix, inner, disk, one_writer: false });
         }
         let options = environment::options(variables.into_iter());
-        let (inner, prefix) = object_store::parse_url_opts(&url, options).map_err(|source| {
-            Error::Failed { url: place.to_owned(), action: "open", key: String::new(), source: source.into() }
+        let (inner, prefix) = provider::open(&url, options).map_err(|source| Error::Failed {
+            url: place.to_owned(),
+            action: "open",
+            key: String::new(),
+            source: source.into(),
         })?;
         let url = place.trim_end_matches('/').to_owned();
         Ok(Self { url, prefix, inner: inner.into(), disk: None, one_writer: false })

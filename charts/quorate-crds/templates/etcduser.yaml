@@ -4,6 +4,7 @@ kind: CustomResourceDefinition
 metadata:
   annotations:
     helm.sh/resource-policy: keep
+    resources.gardener.cloud/keep-object: "true"
   name: etcdusers.quorate.dev
 spec:
   group: quorate.dev

@@ -86,7 +86,7 @@ groups:
           runbook_url: RUNBOOKS/alerts/leader-unstable.md
       # A new federation has a backup within a minute; an upgrade of the agents takes a few minutes.
       - alert: QuorateBackupMissing
-        expr: quorate_backup_ready == 0 and quorate_voters > 0
+        expr: quorate_backup_ready == 0 and quorate_voters > 0 unless quorate_backup_disabled == 1
         for: 30m
         labels:
           severity: warning

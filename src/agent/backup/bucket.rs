@@ -92,8 +92,10 @@ impl<R: Runtime> Backups<R> {
         let attempts = Attempts::new(&self.names.site, url);
         let mut writer = Writer { attempts, compared: None, read_s: Clock::unix_seconds(), damaged: false };
         loop {
+            let mut used = None;
             let stowed = Box::pin(async {
                 let bucket = self.opened(assignment, uid, url).await?;
+                used.clone_from(&bucket.credentials);
                 future::try_join(
                     self.upload_loop(assignment, slot, &bucket, &mut writer),
                     self.prune_loop(&bucket),
@@ -101,6 +103,11 @@ impl<R: Runtime> Backups<R> {
                 .await
             });
             let Err(fault) = stowed.await;
+            // Tokens expire, and keys are rotated: only a failure with the present ones is reported.
+            let present = Box::pin(self.runtime.credentials(url, assignment.spec.credentials.as_deref()));
+            if used.is_some() && present.await.is_ok_and(|present| present != used) {
+                continue;
+            }
             self.failed(&mut writer.attempts, &fault, writer.damaged || access::is_forbidden(&fault)).await;
         }
     }

@@ -150,7 +150,12 @@ impl<R: Runtime> Backups<R> {
     }
 
     pub(super) fn offer(&self, files: Vec<FileId>) -> Offer {
-        Offer { files, most: self.local_backups.size_limit(), ..Offer::default() }
+        Offer {
+            files,
+            most: self.local_backups.size_limit(),
+            newest_only: self.local_backups.keeps_newest_only(),
+            ..Offer::default()
+        }
     }
 
     /// Sends those of some files that another agent lacks. Returns whether there were any.

@@ -142,7 +142,7 @@ impl LocalBackups {
 
     async fn verify(&self, uid: Uid, set: FileId) {
         // Half of the room is for the next backup set, as long as that is not verified.
-        let most = (self.size_limit() / 2) >> 20;
+        let most = if self.keeps_newest_only() { 0 } else { (self.size_limit() / 2) >> 20 };
         let verified = self.prune(&self.path(), uid, &["--max-size", &most.to_string()], None).await;
         // A bad file is found and replaced; that is no failure of the whole set.
         let scanned = self.scan(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;

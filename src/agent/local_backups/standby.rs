@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use quorate_api::config::SiteConfig;
@@ -64,6 +65,7 @@ impl StandbyBackups {
         }
         let local_backups = self.local_backups(federation, uid, epoch);
         local_backups.set_size_limit(offer.most);
+        local_backups.0.newest_only.store(offer.newest_only, Ordering::Relaxed);
         local_backups.scan(Depth::Modified).await?;
         local_backups.evictions().iter().for_each(|text| tracing::info!(event = super::EVICTED, "{text}"));
         local_backups.lacks(&offer.files, None)

@@ -288,8 +288,12 @@ fn with_first_status(mut crd: CustomResourceDefinition, first: &impl Serialize) 
 }
 
 fn installed(mut crd: CustomResourceDefinition, rules: &serde_json::Value) -> CustomResourceDefinition {
-    // Helm must not delete the definition, and every etcd with it.
-    crd.metadata.annotations.get_or_insert_default().insert("helm.sh/resource-policy".into(), "keep".into());
+    // Neither Helm nor Gardener may delete the definition, and every etcd with it.
+    let keep = [("helm.sh/resource-policy", "keep"), ("resources.gardener.cloud/keep-object", "true")];
+    crd.metadata
+        .annotations
+        .get_or_insert_default()
+        .extend(keep.map(|(name, value)| (name.into(), value.into())));
     for version in &mut crd.spec.versions {
         if let Some(schema) = version.schema.as_mut().and_then(|schema| schema.open_api_v3_schema.as_mut()) {
             without_defaults(schema);

@@ -33,7 +33,7 @@ fn full() -> Value {
         }},
         "adopt": {"cluster": "east", "clusterId": "c1", "endpoints": ["https://old:2379"], "peerCA": "pem", "mode": "Extend"},
         "backup": {"store": "s3://backups/main", "credentials": "bucket", "previousStore": "gs://old", "previousCredentials": "old", "maxAgeSeconds": 900, "fullIntervalSeconds": 3600, "changesIntervalSeconds": 60,
-            "keepChangesHours": 48,
+            "keepChangesHours": 48, "localCopies": "Newest",
             "encryption": {"recipients": ["age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"], "identitySecret": "keys"},
         },
         "restore": {

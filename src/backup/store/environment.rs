@@ -2,6 +2,9 @@
 
 use std::ffi::{OsStr, OsString};
 
+use super::provider::REQUEST_TIMEOUT;
+use super::workload_identity::{AWS, GOOGLE};
+
 /// The prefixes of the variables of the providers' own tools. `object_store` also accepts names without a prefix, but
 /// variables like `TIMEOUT` or `TOKEN` may belong to another program, whose secret would be sent to the bucket.
 const MEANT: [&str; 3] = ["aws_", "google_", "azure_"];
@@ -19,8 +22,8 @@ const OF_THIS_HOST: [&str; 6] =
 
 /// For each scheme the usual variable with a key, and all sets of options that are one.
 const KEYS: [(&str, &str, &[&[&str]]); 3] = [
-    ("s3:", "AWS_ACCESS_KEY_ID", &[&["aws_access_key_id"]]),
-    ("gs:", "GOOGLE_SERVICE_ACCOUNT_KEY", &[&["google_service_account_key"]]),
+    ("s3:", "AWS_ACCESS_KEY_ID", &[&["aws_access_key_id"], &AWS]),
+    ("gs:", "GOOGLE_SERVICE_ACCOUNT_KEY", &[&["google_service_account_key"], &GOOGLE]),
     (
         "az:",
         "AZURE_STORAGE_ACCOUNT_KEY",
@@ -65,8 +68,7 @@ pub(super) fn options(variables: impl Iterator<Item = (OsString, OsString)>) -> 
         options.push((CHECKSUM.to_owned(), "sha256".to_owned()));
     }
     options.retain(|(name, value)| name != CHECKSUM || !value.is_empty());
-    // For a whole request: enough for four parallel parts of 5 MiB at 1 Mbit/s.
-    options.push(("timeout".to_owned(), "3 minutes".to_owned()));
+    options.push(("timeout".to_owned(), format!("{}s", REQUEST_TIMEOUT.as_secs())));
     options
 }
 
@@ -97,7 +99,7 @@ mod tests {
         for url in ["s3://bucket/path", "gs://bucket/path", "az://container/path"] {
             let account = ("AZURE_STORAGE_ACCOUNT_NAME", "account");
             let options = options([account].into_iter().map(|(name, value)| (name.into(), value.into())));
-            let opened = object_store::parse_url_opts(&url::Url::parse(url).unwrap(), options);
+            let opened = crate::store::provider::open(&url::Url::parse(url).unwrap(), options);
             assert!(opened.is_ok(), "{url}: {:?}", opened.err());
         }
     }

@@ -174,8 +174,12 @@ fn backup(spec: &Spec, errors: &mut Vec<SpecError>) {
         full_interval_seconds,
         changes_interval_seconds,
         keep_changes_hours: _,
+        local_copies,
         encryption: _,
     } = backup;
+    if *local_copies == Some(super::spec::LocalCopies::None) && store.is_some() {
+        errors.push(error("spec.backup.localCopies", "a store is supplied from a local copy; use Newest"));
+    }
     for (field, store) in [("store", store), ("previousStore", previous_store)] {
         if let Some(store) = store.as_ref().filter(|store| !STORES.iter().any(|form| store.starts_with(form)))
         {

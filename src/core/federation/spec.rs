@@ -333,9 +333,24 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int32"))]
     pub keep_changes_hours: Option<u32>,
+    /// What the clusters keep. `Newest`: one full snapshot with its changes, while the store has the earlier ones.
+    /// `None`: no backups are made. Absent: `All`, as far as there is room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local_copies: Option<LocalCopies>,
     /// Encrypts the backups in the clusters and in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Box<EncryptionSpec>>,
+}
+
+/// Which backups the clusters keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum LocalCopies {
+    /// Those within the retention.
+    All,
+    /// The newest verified set.
+    Newest,
+    /// There are no backups.
+    None,
 }
 
 impl BackupSpec {

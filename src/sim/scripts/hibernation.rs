@@ -49,6 +49,22 @@ fn it_is_sealed_outlives_its_agents_and_wakes_without_one_site() {
 }
 
 #[test]
+fn with_backups_turned_off_nothing_waits_for_one_and_nothing_is_sealed() {
+    let (mut play, mut spec) = (saving(), over(&THREE));
+    spec["backup"] = json!({"localCopies": "None"});
+    play.apply(&THREE, &spec);
+    play.until(60, |p| THREE.iter().all(|name| !p.status(name).backup.enabled));
+    spec["hibernate"] = json!(true);
+    play.apply(&THREE, &spec);
+    play.until(60, |p| {
+        THREE.iter().all(|name| p.status(name).hibernated.is_some_and(|stopped| !stopped.sealed))
+    });
+    want(&mut play, &THREE, false);
+    play.settle(3, 60);
+    play.until(120, |p| p.status("east").backup.sites.len() == 3);
+}
+
+#[test]
 fn nothing_is_stopped_without_a_backup_or_while_a_site_disagrees() {
     let mut play = saving();
     play.0.setup.unsaved = true;

@@ -265,8 +265,8 @@ impl Controller {
     /// `ReplaceStopped` moves leadership away from all of them first.
     fn max_backup_age_s(&self, spec: &Spec) -> Option<u64> {
         let reported = spec.backup.as_ref().and_then(|backup| backup.max_age_seconds);
-        let saves = self.settings.backups.is_some()
-            && (spec.adopt.is_none() || spec.adopt_mode() == AdoptMode::ReplaceStopped);
+        let saves =
+            self.makes_backups() && (spec.adopt.is_none() || spec.adopt_mode() == AdoptMode::ReplaceStopped);
         saves.then(|| u64::from(reported.unwrap_or(BackupSpec::MAX_AGE_S)))
     }
 

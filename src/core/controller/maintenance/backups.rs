@@ -6,7 +6,7 @@ use crate::ballot::{Ballot, Source};
 use crate::controller::{Command, Controller};
 use crate::federation::change::Change::Remove;
 use crate::federation::member::{Incarnation, IncarnationState, Mark, Origin};
-use crate::federation::spec::RestoreSpec;
+use crate::federation::spec::{LocalCopies, RestoreSpec};
 use crate::federation::view::{Desired, REACHABLE_MS, View};
 use crate::id::{Epoch, Revision, SiteName, Slot, Uid};
 use crate::membership::step::{Decision, StepKind};
@@ -42,6 +42,19 @@ impl Controller {
         let uid = self.record.uid.or_else(|| Some(restore?.uid))?;
         let before = restore.filter(|restore| restore.uid == uid).map(|restore| Epoch(restore.epoch.0 - 1));
         Some((uid, self.record.epoch.max(before.unwrap_or_default())))
+    }
+
+    /// Whether the effective spec has turned backups off. A bootstrap or a restore still looks for earlier ones.
+    pub(crate) fn backups_are_off(&self) -> bool {
+        let spec = self.record.effective.as_ref().and_then(|effective| effective.spec.backup.as_ref());
+        spec.is_some_and(|spec| spec.local_copies == Some(LocalCopies::None))
+            && self.record.seeded.is_some()
+            && self.requested_restore().is_none()
+    }
+
+    /// Whether this site takes part in backups.
+    pub(crate) fn makes_backups(&self) -> bool {
+        self.settings.backups.is_some() && !self.backups_are_off()
     }
 
     /// Sends the backup job if it has changed.
@@ -163,6 +176,9 @@ impl Controller {
     fn role(&mut self, view: Option<&View>) -> Role {
         if self.record.deleted {
             return Role::Deleted;
+        }
+        if self.backups_are_off() {
+            return Role::Hold;
         }
         let leading = self.observer.leading().filter(|_| view.is_some_and(|view| view.own_leads));
         // The epoch of a requested restore does not exist yet.

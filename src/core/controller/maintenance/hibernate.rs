@@ -181,10 +181,11 @@ impl Controller {
             }
             let wanted =
                 *state.gate.get_or_insert_with(|| self.request_backup(self.newest_revision(), Work::Changes));
-            if self.settings.backups.is_some() && !hibernation::held(view, desired, wanted) {
+            if self.makes_backups() && !hibernation::held(view, desired, wanted) {
                 return self.commands.push(Command::Want(wanted));
             }
-            format!("a backup has revision {}; the followers are stopped first", wanted.any)
+            let backup = self.makes_backups().then(|| format!("a backup has revision {}; ", wanted.any));
+            format!("{}the followers are stopped first", backup.unwrap_or_default())
         };
         let size = self.observer.statuses.values().map(|status| status.db_size).max().unwrap_or(0);
         state.until = Some(self.now + SEAL_TIMEOUT_MS + size / SPEED);
@@ -213,7 +214,7 @@ impl Controller {
     /// One action: etcd is stopped, so that the end of its log is known, and then its supervisor. The record comes
     /// last: after a crash before it the members start, and are stopped again.
     fn stop_members(&mut self, state: &mut Hibernating, view: &View, desired: &Desired, late: bool) {
-        let keeps = !state.saved && !late && self.settings.backups.is_some();
+        let keeps = !state.saved && !late && self.makes_backups();
         if keeps {
             self.back_up_last(state, view, desired);
         }

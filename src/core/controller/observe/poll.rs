@@ -208,7 +208,7 @@ impl Controller {
             handover: self.restarts.tokens.handover(),
             blocked: self.blockers().collect(),
             endpoints: self.facts.endpoints.clone(),
-            backup: self.facts.backups.clone(),
+            backup: self.facts.backups.clone().filter(|_| !self.backups_are_off()),
             left: self.left(),
             nodes: self.facts.nodes.clone(),
             installed: self.updating.installed.clone(),
