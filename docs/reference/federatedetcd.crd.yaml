@@ -4,6 +4,7 @@ kind: CustomResourceDefinition
 metadata:
   annotations:
     helm.sh/resource-policy: keep
+    resources.gardener.cloud/keep-object: "true"
   name: federatedetcds.quorate.dev
 spec:
   group: quorate.dev
@@ -181,6 +182,14 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  localCopies:
+                    description: Which backups the clusters keep.
+                    enum:
+                    - All
+                    - Newest
+                    - None
+                    nullable: true
+                    type: string
                   maxAgeSeconds:
                     description: |-
                       Maximum age in seconds of changes that no verified backup contains: while older ones exist, no voter is removed.

@@ -33,6 +33,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use crate::autoscaling::Sizing;
 use crate::client::{refusal, resource};
 use crate::names;
 use crate::objects::{self, Owner};
@@ -54,6 +55,7 @@ pub(crate) struct Workload<'a> {
     pub(crate) described: &'a Described,
     /// The result of [`Described::section`] for it.
     pub(crate) section: &'a Kubernetes,
+    pub(crate) sizing: Sizing,
 }
 
 /// The parts of a `FederatedEtcd` that the objects of its members depend on.
@@ -69,6 +71,8 @@ pub(crate) struct Described {
     pub(crate) initial: Option<String>,
     /// The roots of the peers of an external etcd, if one is adopted.
     pub(crate) peer_ca: Option<String>,
+    /// The spec asks for one member.
+    pub(crate) single: bool,
 }
 
 /// Whether the operator wants to delete a `FederatedEtcd` without its members.
@@ -107,6 +111,7 @@ impl Described {
             client_tls,
             initial,
             peer_ca,
+            single: at("/spec/members") == 1,
         }
     }
 
@@ -426,7 +431,7 @@ impl MemberObjects {
         files: BTreeMap<String, ByteString>,
         version: Option<&str>,
     ) -> Result<(), Fault> {
-        let Workload { federation, slot, described, section } = workload;
+        let Workload { federation, slot, described, section, sizing } = workload;
         let slot_name = slot.name(&federation.name);
         let owner = Owner { federation, reference: described.owner.as_ref() };
         let before = Box::new(self.secret(federation, &names::member(&slot_name)).await?.unwrap_or_default());
@@ -452,10 +457,12 @@ impl MemberObjects {
             .as_deref()
             .and_then(super::objects::set::made_with)
             .unwrap_or_else(|| section.storage.clone());
-        let mut made = Kubernetes { storage, ..(*section).clone() };
+        let resources =
+            sizing.resources(&section.resources, set.as_deref().map(resize::of_template).as_ref());
+        let mut made = Kubernetes { storage, resources, ..(*section).clone() };
         if let Some(set) = set.as_ref().filter(|_| described.valid()) {
             let next = || objects::member_set(&owner, &made, slot, &image);
-            made.resources = Box::pin(self.resize(federation, set, next, &section.resources)).await?;
+            made.resources = Box::pin(self.resize(federation, set, next, &made.resources)).await?;
         }
         let same = running.as_ref() == Some(&image);
         if described.valid() || !same {

@@ -181,6 +181,10 @@ pub(crate) const MARK_KEY: &str = "mark.json";
 
 /// The condition type of pods and nodes that are ready.
 pub(crate) const READY: &str = "Ready";
+/// The condition of a pod whose node has no room for its new resources.
+pub(crate) const RESIZE_PENDING: &str = "PodResizePending";
+/// Whether a pod may be evicted to remove its node.
+pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod backup_port;
+mod eviction;
 mod provided;
 mod restore;
 mod stores;
@@ -30,6 +31,7 @@ use quorate_core::federation::observed::{MemberEndpoint, Placed, Version};
 use quorate_core::id::{FederationKey, PeerUrl, Revision, SiteName, Slot, Uid};
 use quorate_core::reason::Reason;
 use quorate_link::causes::chain;
+use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::options::{self, Certificates, Options};
 use quorate_link::pki::{ExternalPeers, Scope};
@@ -37,6 +39,7 @@ use quorate_link::repeats::Failing;
 use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
 
+use crate::autoscaling::Sizing;
 use crate::members::version_check::CheckResult;
 use crate::members::{MemberObjects, Workload};
 use crate::names::{self, MARK_KEY};
@@ -82,6 +85,10 @@ pub(crate) struct RuntimeState {
     checked: Mutex<Option<Box<(String, CheckResult)>>>,
     /// The restore for a seed that has not got its grant yet.
     restoring: Mutex<Option<restore::Restoring>>,
+    /// Since when any local pod is outdated.
+    outdated_since: Mutex<Option<Clock>>,
+    /// The single voter that may be evicted at any time. Locked while budgets are written.
+    unguarded: tokio::sync::Mutex<Option<Slot>>,
 }
 
 /// Runs the local members of one federation as pods.
@@ -120,6 +127,8 @@ impl KubernetesRuntime {
             topology: watch::Sender::default(),
             checked: Mutex::default(),
             restoring: Mutex::default(),
+            outdated_since: Mutex::default(),
+            unguarded: tokio::sync::Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -186,6 +195,7 @@ impl KubernetesRuntime {
         };
         let (mut topology, mut seen) =
             (shared.topology.subscribe(), shared.cache.changes.of(&shared.federation));
+        let mut sizing = shared.sizing();
         async move {
             let noticed = async {
                 let mut before = Vec::new();
@@ -196,8 +206,14 @@ impl KubernetesRuntime {
             };
             let drained = async {
                 let mut before = (Vec::new(), Vec::new());
-                while seen.changed().await.is_ok() {
+                while !matches!(
+                    tokio::time::timeout(shared.recheck_after(), seen.changed()).await,
+                    Ok(Err(_))
+                ) {
                     shared.report_pod_problems();
+                    if std::mem::replace(&mut sizing, shared.sizing()) != sizing {
+                        shared.renewals.send_modify(|count| *count += 1);
+                    }
                     let leaving = (shared.leaving(), shared.outdated());
                     if leaving != before {
                         before = leaving;
@@ -243,14 +259,8 @@ impl RuntimeState {
         self.addresses.lock().keys().cloned().collect()
     }
 
-    /// The local slots whose pods are about to stop for a while, for example because their node is drained.
-    fn leaving(&self) -> Vec<Slot> {
-        self.local_slots().into_iter().filter(|slot| self.cache.leaves(&self.federation, slot)).collect()
-    }
-
-    /// The local slots whose pods have to be replaced to get their resources.
-    fn outdated(&self) -> Vec<Slot> {
-        self.local_slots().into_iter().filter(|slot| self.cache.outdated(&self.federation, slot)).collect()
+    fn sizing(&self) -> Sizing {
+        self.cache.autoscalers.sizing(&self.federation, &self.section)
     }
 
     /// Reports why pods do not run, since their supervisors cannot.
@@ -417,7 +427,9 @@ impl RuntimeState {
             slot: &wanted.slot,
             described: &described,
             section: &section,
+            sizing: self.sizing(),
         };
+        Box::pin(self.guard(&described, &section)).await?;
         self.member_objects.member(&workload, files, version).await?;
         self.applied.lock().insert(wanted.slot.clone());
         Ok(())
@@ -623,18 +635,7 @@ impl Runtime for KubernetesRuntime {
     }
 
     async fn permit_eviction(&self, slot: Option<&Slot>) -> Result<(), Fault> {
-        let shared = &self.shared;
-        let slots = shared.local_slots();
-        if !slots.is_empty() {
-            shared.member_objects.permit_eviction(&shared.federation, &slots, slot).await?;
-        }
-        let Some(slot) = slot.filter(|slot| shared.cache.outdated(&shared.federation, slot)) else {
-            return Ok(());
-        };
-        match shared.member_objects.pod(&shared.federation, &shared.slot_name(slot)).await? {
-            Some(pod) => shared.member_objects.replace(&shared.federation, &pod).await,
-            None => Ok(()),
-        }
+        self.shared.permit_eviction(slot).await
     }
 
     fn endpoints(&self) -> Vec<MemberEndpoint> {

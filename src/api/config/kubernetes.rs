@@ -53,6 +53,9 @@ pub struct Kubernetes {
     /// Whether an autoscaler removes unneeded nodes. It never starts to drain a node while the pods on it may not be
     /// evicted.
     pub autoscaling: bool,
+    /// Whether the recommendations of `VerticalPodAutoscaler`s are applied.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub vertical_autoscaling: bool,
     /// The folder with the roots of the other sites: `<site>.json` with `agent` and `peer`.
     pub trust: PathBuf,
     /// The folder with the roots of this site and their keys, if another tool such as cert-manager creates them:
@@ -77,6 +80,9 @@ pub struct Kubernetes {
 pub struct Gardener {
     /// Only those in namespaces with this label and the value `true`; empty = all.
     pub namespace_label: String,
+    /// The version of etcd for a new `Etcd`, unless its data have one. Default: that of a `FederatedEtcd`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_version: Option<String>,
 }
 
 /// When images are pulled, as in a pod. Default: `IfNotPresent`.
@@ -245,6 +251,9 @@ pub(super) struct KubernetesFile {
     /// Whether Cluster Autoscaler or Karpenter may remove nodes with members. If so, the members of a federation take
     /// turns of 30 minutes in which one of them may be evicted while all others serve. Default: no.
     autoscaling: Option<bool>,
+    /// Whether the agent applies the recommendations of the `VerticalPodAutoscaler` of a federation to its members.
+    /// Default: no.
+    vertical_autoscaling: Option<bool>,
     /// The folder with the root certificates of the other sites, one file `<site>.json` each. Default:
     /// `/etc/quorate-trust`.
     trust: Option<String>,
@@ -364,6 +373,7 @@ impl KubernetesFile {
             exposure,
             nodes,
             autoscaling,
+            vertical_autoscaling,
             trust,
             roots,
             network_policy,
@@ -426,6 +436,7 @@ impl KubernetesFile {
             exposure,
             nodes: nodes.unwrap_or(mode == ExposureMode::NodePort),
             autoscaling: autoscaling.unwrap_or(false),
+            vertical_autoscaling: vertical_autoscaling.unwrap_or(false),
             trust: PathBuf::from(given(trust).unwrap_or_else(|| "/etc/quorate-trust".to_owned())),
             roots: given(roots).map(PathBuf::from),
             network_policy: network_policy.unwrap_or_default(),

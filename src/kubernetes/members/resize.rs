@@ -23,6 +23,20 @@ fn of_etcd(pod: Option<&PodSpec>) -> ResourceRequirements {
     etcd.and_then(|etcd| etcd.resources.clone()).unwrap_or_default()
 }
 
+/// The resources that a member was given last.
+pub(super) fn of_template(set: &StatefulSet) -> Resources {
+    let found = of_etcd(set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()));
+    let texts = |all: Option<BTreeMap<String, Quantity>>| {
+        all.into_iter().flatten().map(|(name, Quantity(text))| (name, text)).collect()
+    };
+    Resources { requests: texts(found.requests), limits: texts(found.limits) }
+}
+
+/// Whether the API server has refused a resize because the node of the pod is too small.
+fn exceeds_node(status: &kube::core::Status) -> bool {
+    status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.reason == "NodeCapacity")
+}
+
 fn has(all: Option<&BTreeMap<String, Quantity>>, name: &str) -> Option<f64> {
     amount(&all?.get(name)?.0)
 }
@@ -72,19 +86,20 @@ impl MemberObjects {
         let (pods, name) = (self.api::<Pod>(federation), pod.name_any());
         let patch =
             Patch::Strategic(json!({"spec": {"containers": [{"name": objects::ETCD, "resources": wanted}]}}));
-        let shrinks = shrinks(&of_etcd(pod.spec.as_ref()), wanted);
+        // A pod that fits no node runs nothing, and only lower amounts let it start.
+        let scheduled = pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
+        let shrinks = scheduled && shrinks(&of_etcd(pod.spec.as_ref()), wanted);
         let parameters = PatchParams { dry_run: shrinks, ..PatchParams::default() };
         let restart = match pods.patch_subresource("resize", &name, &parameters, &patch).await {
             Ok(_) => shrinks.then(|| "its memory limit falls".to_owned()),
             // A Kubernetes without this subresource, another QoS class, or a resource that cannot be resized.
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 422) => Some(status.message.clone()),
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 422) || exceeds_node(&status) => {
+                Some(status.message.clone())
+            }
             // Outside a quota or a limit range: the next pod would be refused too.
             Err(kube::Error::Api(status)) if status.code == 403 => {
                 tracing::warn!(%federation, pod = name, error = status.message, "the pod keeps its resources");
-                let texts = |all: Option<BTreeMap<String, Quantity>>| {
-                    all.into_iter().flatten().map(|(name, Quantity(text))| (name, text)).collect()
-                };
-                return Ok(Resources { requests: texts(before.requests), limits: texts(before.limits) });
+                return Ok(of_template(set));
             }
             Err(error) => return Err(refusal(&error)),
         };

@@ -18,15 +18,7 @@ pub(crate) type CheckResult = Result<Version, Reason>;
 
 /// What the pod of a Job has written before it ended.
 fn result(pod: &Pod) -> Option<CheckResult> {
-    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
-    let ended = containers
-        .iter()
-        .find(|container| container.name == objects::ETCD)?
-        .state
-        .as_ref()?
-        .terminated
-        .as_ref()?;
-    serde_json::from_str(ended.message.as_ref()?).ok()
+    serde_json::from_str(pod_problems::termination(pod)?.message.as_ref()?).ok()
 }
 
 impl MemberObjects {

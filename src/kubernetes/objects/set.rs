@@ -19,6 +19,7 @@ use quorate_api::config::{Kubernetes, PullPolicy, Storage};
 use quorate_api::native::Native;
 use quorate_api::workload::Pods;
 use quorate_core::federation::layout::default_zone;
+use quorate_core::federation::quantity::amount;
 use quorate_core::id::{ObjectName, Slot};
 use quorate_core::restart::token::{BEGIN_MS, TOKEN_MS};
 
@@ -30,6 +31,8 @@ use crate::names;
 pub(crate) const ETCD: &str = "etcd";
 /// The init container that installs the supervisor.
 const INSTALL: &str = "quorate";
+/// The default requests of a member.
+const INSTALL_AT_MOST: [(&str, &str); 2] = [("cpu", "100m"), ("memory", "256Mi")];
 /// The unprivileged user of the distroless images.
 const USER: i64 = 65_532;
 /// Ten seconds until new connections go elsewhere, ten for etcd to stop, and a margin.
@@ -90,14 +93,26 @@ fn quantities(map: &BTreeMap<String, String>) -> Option<BTreeMap<String, Quantit
     (!map.is_empty()).then(|| map.iter().map(quantity).collect())
 }
 
-/// The same for both containers: a ResourceQuota requires a value for each of them. The pod needs no more in total,
-/// since the init container ends before the other one starts.
 fn resources(section: &Kubernetes) -> ResourceRequirements {
     ResourceRequirements {
         requests: quantities(&section.resources.requests),
         limits: quantities(&section.resources.limits),
         ..ResourceRequirements::default()
     }
+}
+
+/// Those of etcd, since a ResourceQuota requires a value for each container, but at most [`INSTALL_AT_MOST`]: a pod
+/// reserves the larger amount of the two, and only etcd can be resized.
+fn install_resources(section: &Kubernetes) -> ResourceRequirements {
+    let mut all = resources(section);
+    for (name, Quantity(text)) in all.requests.iter_mut().chain(&mut all.limits).flatten() {
+        if let Some((_, most)) =
+            INSTALL_AT_MOST.iter().find(|(of, most)| of == name && amount(text) > amount(most))
+        {
+            (*most).clone_into(text);
+        }
+    }
+    all
 }
 
 /// Installs the supervisor next to etcd, so that the official etcd image is used unmodified.
@@ -107,7 +122,7 @@ fn install_container(section: &Kubernetes) -> Container {
         image: Some(section.image.clone()),
         image_pull_policy: Some(policy(section.pull_policy)),
         args: Some(vec!["install".to_owned(), paths::PROGRAM.to_owned()]),
-        resources: Some(resources(section)),
+        resources: Some(install_resources(section)),
         volume_mounts: Some(vec![mount(volume::PROGRAM, paths::PROGRAM_FOLDER, false)]),
         security_context: Some(restricted()),
         ..Container::default()

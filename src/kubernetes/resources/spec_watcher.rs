@@ -271,7 +271,12 @@ impl SpecWatcher {
                 return;
             }
             let before = known.manifests.insert(key.clone(), Arc::clone(&manifest));
-            corrected || before.is_some_and(|before| before.workloads != manifest.workloads)
+            // The budget of a single voter may be open.
+            let single = |manifest: &Manifest| manifest.spec.members == Some(1);
+            corrected
+                || before.is_some_and(|before| {
+                    before.workloads != manifest.workloads || single(&before) != single(&manifest)
+                })
         };
         tracing::info!(federation = %key, digest = %manifest.digest.short(), "FederatedEtcd read");
         // The finalizer comes first: once members run, the object must not disappear without the agent.

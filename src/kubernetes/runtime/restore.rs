@@ -147,7 +147,7 @@ impl RuntimeState {
         loop {
             // An API server that is away for a moment ends no restore.
             let pod = self.member_objects.pods_of(&self.federation, job).await.unwrap_or_default().pop();
-            match pod.as_ref().and_then(|pod| pod.status.as_ref()?.phase.as_deref()) {
+            match pod.as_ref().and_then(phase) {
                 Some("Succeeded") => return Ok(()),
                 Some("Failed") => return Err(pod.as_ref().and_then(failure).unwrap_or_default()),
                 Some("Running") => ran = Clock::start(),
@@ -162,6 +162,15 @@ impl RuntimeState {
     }
 }
 
+/// The phase that a pod would have without an injected sidecar, which keeps it running.
+fn phase(pod: &Pod) -> Option<&str> {
+    match pod_problems::termination(pod).map(|ended| ended.exit_code) {
+        Some(0) => Some("Succeeded"),
+        Some(_) => Some("Failed"),
+        None => pod.status.as_ref()?.phase.as_deref(),
+    }
+}
+
 /// Why a pod has failed: its node did not admit it, or its container was killed or has exited.
 fn failure(pod: &Pod) -> Option<String> {
     let status = pod.status.as_ref()?;
@@ -170,4 +179,14 @@ fn failure(pod: &Pod) -> Option<String> {
     let text = ended.find(|ended| ended.exit_code != 0).map(|ended| [&ended.reason, &ended.message]);
     let all = [&status.reason, &status.message].into_iter().chain(text.into_iter().flatten());
     Some(all.flatten().map(|text| text.trim()).collect::<Vec<_>>().join(": "))
+}
+
+#[test]
+fn a_sidecar_does_not_hold_a_restore() {
+    for (ended, code, expected) in [("etcd", 0, "Succeeded"), ("etcd", 1, "Failed"), ("proxy", 0, "Running")]
+    {
+        let containers = [serde_json::json!({"name": ended, "state": {"terminated": {"exitCode": code}}})];
+        let pod = serde_json::json!({"status": {"phase": "Running", "containerStatuses": containers}});
+        assert_eq!(phase(&serde_json::from_value(pod).unwrap()), Some(expected));
+    }
 }

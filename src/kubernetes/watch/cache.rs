@@ -9,10 +9,12 @@ use parking_lot::Mutex;
 use quorate_agent::dns::Dns;
 use quorate_api::config::Kubernetes;
 use quorate_core::id::{FederationKey, Slot};
+use quorate_link::clock::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::index::{Changes, Index};
 use super::refusals::Refusals;
+use crate::autoscaling::Autoscalers;
 use crate::names;
 
 /// Federations that are reconciled at the same time.
@@ -38,6 +40,7 @@ pub(crate) struct ClusterCache {
     pub(crate) gateway: Arc<Mutex<Vec<SocketAddr>>>,
     /// Resolves the host names of load balancers.
     pub(crate) dns: Arc<Dns>,
+    pub(crate) autoscalers: Autoscalers,
     refusals: Refusals,
     pub(crate) changes: Changes,
     permits: Arc<Semaphore>,
@@ -52,6 +55,7 @@ impl ClusterCache {
             nodes: Index::new(changes.clone()),
             gateway: Arc::default(),
             dns: Arc::default(),
+            autoscalers: Autoscalers::default(),
             refusals: Refusals::new(changes.clone()),
             changes,
             permits: Arc::new(Semaphore::new(AT_ONCE)),
@@ -77,7 +81,10 @@ impl ClusterCache {
     /// Whether the pod of a slot has to be replaced to get its resources.
     pub(crate) fn outdated(&self, federation: &FederationKey, slot: &Slot) -> bool {
         let pod = self.pods.get(federation.namespace.as_str(), &names::pod(&slot.name(&federation.name)));
-        pod.is_some_and(|pod| pod.annotations().contains_key(names::OUTDATED))
+        pod.is_some_and(|pod| {
+            pod.annotations().contains_key(names::OUTDATED)
+                || super::pod_problems::lacks_room(&pod, Clock::unix_seconds())
+        })
     }
 
     /// What keeps the pod of a slot from running, or from being created.
@@ -102,6 +109,7 @@ impl ClusterCache {
         let services = self.services.follow(crate::client::apis(client, section), Some(&exposing));
         let pods = self.pods.follow(crate::client::apis(client, section), Some(&ours));
         let refusals = self.refusals.follow(crate::client::apis(client, section));
-        futures::future::join4(services, pods, nodes, refusals).await;
+        let autoscalers = Box::pin(self.autoscalers.follow(client, section, &self.changes));
+        futures::future::join5(services, pods, nodes, refusals, autoscalers).await;
     }
 }

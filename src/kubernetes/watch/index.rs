@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::pod_problems;
-use crate::names::{self, READY};
+use crate::names::{self, READY, RESIZE_PENDING};
 use crate::objects::port;
 use crate::watch::events_of;
 
@@ -115,8 +115,8 @@ impl Trim for Pod {
         // The status of a pod that does not start is kept completely, since it contains the cause.
         if pod_problems::of(self).is_none() {
             let PodStatus { pod_ip, conditions, .. } = self.status.take().unwrap_or_default();
-            let ready = |condition: &PodCondition| condition.type_ == READY;
-            let conditions = conditions.map(|all| fitted(all.into_iter().filter(ready).collect()));
+            let used = |condition: &PodCondition| [READY, RESIZE_PENDING].contains(&condition.type_.as_str());
+            let conditions = conditions.map(|all| fitted(all.into_iter().filter(used).collect()));
             self.status = Some(PodStatus { pod_ip, conditions, ..PodStatus::default() });
         }
     }

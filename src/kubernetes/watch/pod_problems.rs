@@ -1,6 +1,6 @@
 //! Why a pod does not start, from its status, so that the operator need not query Kubernetes.
 
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
 
 use crate::names::VOLUME;
 
@@ -62,6 +62,27 @@ pub fn of_json(pod: &serde_json::Value) -> Option<String> {
     of(&serde_json::from_value(pod.clone()).ok()?)
 }
 
+/// How the container of etcd has ended.
+pub(crate) fn termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
+    let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
+    containers.find(|container| container.name == crate::objects::ETCD)?.state.as_ref()?.terminated.as_ref()
+}
+
+/// How long a resize waits for other pods to leave its node, in seconds.
+const DEFERRED_S: i64 = 300;
+
+/// Whether a pod gets its new resources only on another node.
+pub(super) fn lacks_room(pod: &Pod, now_s: u64) -> bool {
+    let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.filter(|one| one.type_ == crate::names::RESIZE_PENDING && one.status == "True").any(
+        |pending| {
+            let waited =
+                pending.last_transition_time.as_ref().map(|since| now_s.cast_signed() - since.0.as_second());
+            pending.reason.as_deref() == Some("Infeasible") || waited >= Some(DEFERRED_S)
+        },
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -71,6 +92,18 @@ mod tests {
     fn pod(status: &serde_json::Value) -> Pod {
         let pod = json!({"metadata": {"name": "main-east-0-0"}, "status": status});
         serde_json::from_value(pod).unwrap()
+    }
+
+    #[test]
+    fn a_resize_that_may_fit_later_waits_five_minutes() {
+        for (reason, now_s, expected) in
+            [("Infeasible", 0, true), ("Deferred", 299, false), ("Deferred", 300, true)]
+        {
+            let pending = json!({
+                "type": "PodResizePending", "status": "True", "reason": reason, "lastTransitionTime": "1970-01-01T00:00:00Z",
+            });
+            assert_eq!(lacks_room(&pod(&json!({"conditions": [pending]})), now_s), expected, "{reason}");
+        }
     }
 
     #[test]
