@@ -8,6 +8,8 @@ nameOverride: ""
 # -- The name of all objects in the release's namespace, instead of one derived from the release's name. Never change it
 # later: the Lease and the Secret with the CA roots of this cluster have it too.
 fullnameOverride: ""
+# -- The namespace of the agents, instead of that of the release. Never change it later.
+namespaceOverride: ""
 
 # -- Number of agents. One is active, the others are standby replicas that wait for its Lease. Members keep running without any agent.
 # If a federation has fewer than two other clusters, the standby replicas keep copies of its backups on their volumes. Unset = 2, or 3
@@ -182,6 +184,9 @@ members:
   # may be evicted, while all others serve. Otherwise every eviction waits until the node is cordoned or tainted. The risk: while
   # all agents of a cluster have crashed, its member stays evictable even if another one fails.
   autoscaling: false
+  # -- Whether the agent applies the recommendations of a VerticalPodAutoscaler to the members of its target: true, false, or auto,
+  # which is true if the cluster has that API or with `gardener.enabled`.
+  verticalAutoscaling: auto
   # -- Nodes on which members run. Running pods get this and the following values with their next restart.
   nodeSelector: {}
   # -- Taints that members tolerate.
@@ -271,6 +276,8 @@ gardener:
   enabled: false
   # -- Only those in namespaces with this label and the value "true"; empty = all.
   namespaceLabel: extensions.gardener.cloud/quorate
+  # -- The version of etcd for a new Etcd, unless its backup has one. etcd-druid can take back only 3.5.
+  etcdVersion: "3.5"
 
 # -- The namespaces in which the agent serves FederatedEtcds and has permissions: Namespace (only the release's own), Namespaces
 # (those in `namespaces`) or Cluster (all, including their Secrets).

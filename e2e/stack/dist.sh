@@ -87,6 +87,8 @@ for chart in quorate-crds quorate; do
   chart=$(cd "$work/dist" && echo "$chart"-[0-9]*.tgz)
   add "$chart" "chart for \`helm upgrade --install\`; its README is inside"
 done
+PATH=$(dirname "$helm"):$PATH charts/gardener/package.sh >"$work/dist/gardener-extension.yaml"
+add gardener-extension.yaml "the registration of quorate as an extension of Gardener, with both charts"
 
 {
   printf '# quorate %s\n\nMade from commit %s.\n\n| file | |\n| --- | --- |\n' "$version" "$commit"

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_agent::adapters::Variables;
 use quorate_agent::fault::Fault;
+use quorate_backup::journal::Journal;
 use quorate_backup::location::Location;
 use quorate_backup::store::{Object, Store};
 
@@ -59,6 +60,13 @@ impl Entry {
             }
         }
         Ok(NewestBackup::newest(&all))
+    }
+
+    /// The minor of the etcd that a backup of quorate is from, if its manifest has it.
+    pub(crate) async fn minor(&self, backup: &Initial) -> Result<Option<String>, Fault> {
+        let journal = Journal::read(&self.own, &backup.of).await.map_err(failed)?;
+        let mut files = journal.entries.iter().rev().filter(|entry| entry.segment.is_some());
+        Ok(files.find_map(|entry| Some(entry.etcd.version.rsplit_once('.')?.0.to_owned())))
     }
 
     /// Notes that an `Etcd` starts from a backup. Returns whether another one has done so before.

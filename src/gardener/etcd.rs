@@ -2,6 +2,7 @@
 
 mod druid;
 mod fence;
+mod version;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +17,6 @@ use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt as _};
 use quorate_agent::fault::Fault;
 use quorate_agent::store::RECORD;
-use quorate_core::id::Uid;
 use quorate_core::intent::record::Record;
 use quorate_kubernetes::client::now;
 use quorate_kubernetes::names::{self, RECORD_KEY};
@@ -149,9 +149,15 @@ impl Pass<'_> {
             Some(before) => before.annotations().get(names::INITIAL).cloned(),
             None => self.initial(bucket.as_ref()).await?,
         };
+        let source = initial.as_deref().and_then(|initial| serde_json::from_str::<Initial>(initial).ok());
+        if let Some(before) = before {
+            self.keep_version(before).await?;
+        } else if !moves && let Some(version) = self.first_version(source.as_ref(), bucket.as_ref()).await? {
+            federation["spec"]["version"] = json!(version);
+        }
         if let Some(initial) = initial {
             // Without a revision: a snapshot of etcd-backup-restore may have more than its name says.
-            if let Ok(Initial { store, of, .. }) = serde_json::from_str(&initial) {
+            if let Some(Initial { store, of, .. }) = source {
                 federation["spec"]["bootstrap"]["from"] =
                     json!({"store": store, "of": of, "raiseRevisions": true});
             }
@@ -238,7 +244,7 @@ impl Pass<'_> {
             Refusal::new("ERR_DATA_EXIST", format!("{found}; quorate does not start an empty etcd instead"))
         };
         // With a record, what etcd-druid has left is from before the adoption.
-        let known = self.bootstrapped().await?;
+        let known = self.record().await?.and_then(|record| record.uid);
         if let Some(other) = report::other_writer(self.etcd, None).filter(|_| known.is_none()) {
             return Err(refuse(format!("{other} has written the status of this Etcd")).into());
         }
@@ -270,14 +276,14 @@ impl Pass<'_> {
         Ok(Some(json!(found.backup).to_string()))
     }
 
-    /// The federation of this name that has had members here, according to its record.
-    async fn bootstrapped(&self) -> Result<Option<Uid>, Stop> {
+    /// The record of the federation of this name, if that has had members here.
+    async fn record(&self) -> Result<Option<Record>, Stop> {
         let name = self.etcd.name_any().parse().map(|name| names::record(&name)).unwrap_or_default();
         let Some(secret) = self.api::<Secret>().get_opt(&name).await? else { return Ok(None) };
         let text = secret_files::text(&secret, RECORD_KEY).unwrap_or_default();
         let record: Record = durable::decode(Path::new(&name), RECORD, text.as_bytes())
             .map_err(|error| Refusal::new("ERR_DATA_EXIST", chain(&error)))?;
-        Ok(record.uid.filter(|_| record.seeded.is_some()))
+        Ok(Some(record).filter(|record| record.seeded.is_some()))
     }
 
     async fn with_timeout<T>(

@@ -1,6 +1,6 @@
 //! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
 //! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
-//! [`migration`], [`network`], [`tombstone`] and [`report`] are pure.
+//! [`migration`], [`network`], [`spread`], [`tombstone`] and [`report`] are pure.
 
 mod adoption;
 mod api;
@@ -15,6 +15,7 @@ mod phase;
 mod refusal;
 mod report;
 mod seed;
+mod spread;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -57,6 +58,7 @@ async fn run(client: &Client, config: &SiteConfig) {
         client: client.clone(),
         site: config.site.clone(),
         label: gardener.namespace_label.clone(),
+        etcd_version: gardener.etcd_version.clone(),
         namespace: section.namespace.to_string(),
         scratch: config.state_dir.join("gardener"),
     };

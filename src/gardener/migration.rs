@@ -59,7 +59,7 @@ pub(crate) fn moving(
     };
     // Each seed has its own bucket, but both need the same spec. The agents of both keep backups meanwhile.
     if let Some(backup) = spec["backup"].as_object_mut() {
-        backup.retain(|field, _| field != "store" && field != "credentials");
+        backup.retain(|field, _| !["store", "credentials", "localCopies"].contains(&field.as_str()));
     }
     Ok(true)
 }

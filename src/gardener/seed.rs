@@ -24,6 +24,8 @@ pub(crate) struct Seed {
     pub(crate) site: SiteName,
     /// The label of the namespaces that have opted in; empty = all.
     pub(crate) label: String,
+    /// The version of etcd for a new `Etcd`.
+    pub(crate) etcd_version: Option<String>,
     /// The namespace of the agent.
     pub(crate) namespace: String,
     /// A folder in memory.

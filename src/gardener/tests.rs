@@ -175,12 +175,34 @@ fn partitions_and_regional_buckets_have_their_own_endpoints() {
 }
 
 #[test]
-fn workload_identity_is_refused_by_name() {
-    for (provider, file) in
-        [("gcp", ("serviceaccount.json", r#"{"type": "external_account"}"#)), ("aws", ("roleARN", "arn"))]
+fn workload_identity_needs_its_token() {
+    let aws = [("token", "jwt"), ("roleARN", "arn"), ("region", "cn-north-1")];
+    let gcp = [("token", "jwt"), ("serviceaccount.json", r#"{"type": "external_account"}"#)];
+    for (provider, files, variable) in
+        [("aws", &aws[..], "AWS_WEB_IDENTITY_TOKEN"), ("gcp", &gcp, "GOOGLE_SUBJECT_TOKEN")]
     {
-        assert!(variables_of(&store(provider), &[file]).unwrap_err().contains("workload identity"));
+        assert_eq!(variables_of(&store(provider), files).unwrap()[variable], "jwt");
+        assert!(variables_of(&store(provider), &files[1..]).unwrap_err().ends_with("has no token"));
     }
+    assert_eq!(
+        variables_of(&store("aws"), &aws).unwrap()["AWS_ENDPOINT_URL_STS"],
+        "https://sts.cn-north-1.amazonaws.com.cn"
+    );
+}
+
+#[test]
+fn only_a_new_etcd_gets_fewer_local_copies() {
+    let mut events = etcd(1);
+    events.data["spec"]["backup"].as_object_mut().unwrap().remove("store");
+    let copies =
+        |etcd, before| translated(etcd, before).unwrap().data["spec"]["backup"]["localCopies"].clone();
+    let (main, without, released) =
+        (etcd(1), translated(&events, None), object(json!({"spec": {"members": 1}})));
+    assert_eq!(
+        [copies(&main, None), copies(&events, None), copies(&main, without.as_ref())],
+        ["Newest", "None", "Newest"]
+    );
+    assert!(copies(&events, Some(&released)).is_null());
 }
 
 #[test]

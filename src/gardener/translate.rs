@@ -13,11 +13,9 @@ use serde_json::{Value, json};
 
 use crate::api::metadata;
 use crate::bucket::Bucket;
-use crate::network;
 use crate::refusal::Refusal;
+use crate::{network, spread};
 
-/// On the namespace of a highly available control plane: `node` or `zone`.
-const TOLERANCE: &str = "high-availability-config.resources.gardener.cloud/failure-tolerance-type";
 /// The quota of etcd-druid if none is given.
 const QUOTA: &str = "8Gi";
 
@@ -78,22 +76,14 @@ fn quantity(value: &Value) -> Option<String> {
     value.as_str().map(str::to_owned).or_else(|| value.as_u64().map(|number| number.to_string()))
 }
 
-/// Members have no zones in the spec: Gardener's webhook replaces the zones of every StatefulSet by those of the
-/// control plane. It spreads no set of one pod, though.
-fn spread(namespace: &Namespace) -> Value {
-    let rule = |key, strict| {
-        let otherwise = if strict { "DoNotSchedule" } else { "ScheduleAnyway" };
-        json!({"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": otherwise})
-    };
-    let nodes = "kubernetes.io/hostname";
-    match namespace.annotations().get(TOLERANCE).map(String::as_str) {
-        Some("zone") => json!([rule(names::NODE_ZONE, true), rule(nodes, false)]),
-        Some("node") => json!([rule(nodes, true)]),
-        _ => Value::Null,
-    }
+/// `spec.backup.localCopies`. The volume of an agent has no room for the history of all etcds of a seed. An existing
+/// federation keeps its value, which the operator may change.
+fn local_copies(before: Option<&Value>, has_store: bool) -> Option<&str> {
+    let chosen = before.map_or(Some("None"), |spec| spec["backup"]["localCopies"].as_str());
+    if has_store && chosen == Some("None") { Some("Newest") } else { chosen }
 }
 
-fn workload(etcd: &DynamicObject, namespace: &Namespace) -> Value {
+fn workload(etcd: &DynamicObject, members: u64, spread: &Value) -> Value {
     let (name, spec) = (etcd.name_any(), &etcd.data["spec"]);
     let (tls, service, placed) =
         (&spec["etcd"]["clientUrlTls"], &spec["etcd"]["clientService"], &spec["schedulingConstraints"]);
@@ -105,14 +95,19 @@ fn workload(etcd: &DynamicObject, namespace: &Namespace) -> Value {
     // An empty class means the default one here, but for Kubernetes a claim that is never provisioned.
     let class = |field: &str| spec[field].as_str().filter(|class| !class.is_empty());
     let given = &placed["topologySpreadConstraints"];
+    let mut annotations = spec["annotations"].clone();
+    // As with etcd-druid, a single voter keeps its node only if gardenlet pins it.
+    if members == 1 && annotations[names::SAFE_TO_EVICT].is_null() {
+        annotations[names::SAFE_TO_EVICT] = json!("true");
+    }
     json!({
         "storage": {"class": class("storageClass"), "size": quantity(&spec["storageCapacity"])},
         "resources": spec["etcd"]["resources"],
         "pods": {
-            "labels": spec["labels"], "annotations": spec["annotations"],
+            "labels": spec["labels"], "annotations": annotations,
             "priorityClassName": class("priorityClassName"),
             "affinity": placed["affinity"], "tolerations": placed["tolerations"],
-            "topologySpreadConstraints": if given.is_null() { spread(namespace) } else { given.clone() },
+            "topologySpreadConstraints": if given.is_null() { spread } else { given },
         },
         "clientService": {
             "labels": labels, "annotations": network::annotations(&name, &service["annotations"]),
@@ -156,6 +151,7 @@ pub(crate) fn translate(
     // Several voters are defragmented whenever that is due, since clients do not notice it.
     let window = spec["etcd"]["defragmentationSchedule"].as_str().filter(|_| members == 1);
     let compaction = |field, otherwise| spec["sharedConfig"][field].as_str().unwrap_or(otherwise);
+    let before = existing.map(|existing| &existing.data["spec"]);
     let mut object = json!({
         "apiVersion": crd::API_VERSION, "kind": crd::KIND, "metadata": metadata(etcd, &name),
         "spec": {
@@ -172,9 +168,10 @@ pub(crate) fn translate(
             "backup": {
                 "store": bucket.as_ref().map(|bucket| &bucket.url),
                 "credentials": bucket.as_ref().map(|_| credentials(&name)),
+                "localCopies": local_copies(before, bucket.is_some()),
                 "changesIntervalSeconds": period.map(|period: SignedDuration| period.as_secs()),
             },
-            "kubernetes": workload(etcd, namespace),
+            "kubernetes": workload(etcd, members, &spread::constraints(namespace, before)),
         },
     });
     without_nulls(&mut object);

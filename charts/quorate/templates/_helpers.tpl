@@ -2,6 +2,26 @@
 {{- default .Chart.Name .Values.nameOverride | trunc 50 | trimSuffix "-" }}
 {{- end }}
 
+{{- define "quorate.namespace" -}}
+{{- .Values.namespaceOverride | default .Release.Namespace }}
+{{- end }}
+
+{{/* The name of this cluster. One that gardenlet supplies is shortened to fit into the names of members. */}}
+{{- define "quorate.site" -}}
+{{- $seed := (.Values.gardener.seed).name | default "" }}
+{{- if gt (len $seed) 38 }}{{ $seed = printf "%s-%s" (trunc 29 $seed) (sha256sum $seed | trunc 8) }}{{ end }}
+{{- $seed | default .Values.cluster.name }}
+{{- end }}
+
+{{/* "true" if the agent applies the recommendations of VerticalPodAutoscalers. */}}
+{{- define "quorate.verticalAutoscaling" -}}
+{{- $word := toString .Values.members.verticalAutoscaling }}
+{{- $found := or .Values.gardener.enabled (.Capabilities.APIVersions.Has "autoscaling.k8s.io/v1") }}
+{{- if or (eq $word "true") (and (eq $word "auto") $found) }}
+{{- "true" }}
+{{- end }}
+{{- end }}
+
 {{/* The name of all objects in the release's namespace, with room for suffixes (-metrics, -federations). */}}
 {{- define "quorate.fullname" -}}
 {{- if .Values.fullnameOverride }}
@@ -15,7 +35,7 @@
 
 {{/* The name of cluster-scoped objects: unique for each namespace, so that releases of one name do not collide. */}}
 {{- define "quorate.clusterwide" -}}
-{{- printf "%s-%s" .Release.Namespace (include "quorate.fullname" .) }}
+{{- printf "%s-%s" (include "quorate.namespace" .) (include "quorate.fullname" .) }}
 {{- end }}
 
 {{- define "quorate.selectorLabels" -}}
@@ -99,7 +119,7 @@ metricRelabelings:
 {{/* The entries of mesh.peers for other clusters, as a JSON list. */}}
 {{- define "quorate.peers" -}}
 {{- $others := list }}
-{{- range .Values.mesh.peers }}{{ if ne .name $.Values.cluster.name }}{{ $others = append $others . }}{{ end }}{{ end }}
+{{- range .Values.mesh.peers }}{{ if ne .name (include "quorate.site" $) }}{{ $others = append $others . }}{{ end }}{{ end }}
 {{- $others | toJson }}
 {{- end }}
 
@@ -120,7 +140,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 
 {{/* The name by which other agents ask for this one (src/link/transport/dial.rs). */}}
 {{- define "quorate.agentName" -}}
-agent.{{ .Values.cluster.name }}.{{ .Values.mesh.trustDomain }}
+agent.{{ include "quorate.site" . }}.{{ .Values.mesh.trustDomain }}
 {{- end }}
 
 {{/* With fewer than two other clusters two standby replicas keep copies of backups. */}}
@@ -135,7 +155,7 @@ agent.{{ .Values.cluster.name }}.{{ .Values.mesh.trustDomain }}
 {{/* The namespaces in which FederatedEtcds are served, as a JSON list; empty = all. */}}
 {{- define "quorate.watch" -}}
 {{- if eq .Values.scope "Namespace" }}
-{{- list .Release.Namespace | toJson }}
+{{- list (include "quorate.namespace" .) | toJson }}
 {{- else if eq .Values.scope "Namespaces" }}
 {{- .Values.namespaces | toJson }}
 {{- else }}
@@ -153,7 +173,7 @@ agent.{{ .Values.cluster.name }}.{{ .Values.mesh.trustDomain }}
 
 {{/* The agent's configuration, quorate.yaml (docs/reference/config.md). Its address comes from the environment. */}}
 {{- define "quorate.config" -}}
-site: {{ .Values.cluster.name | quote }}
+site: {{ include "quorate.site" . | quote }}
 {{- with .Values.cluster.region }}
 region: {{ . | quote }}
 {{- end }}
@@ -171,7 +191,7 @@ peers:
   {{- range . }}
   - site: {{ .name | quote }}
     {{- /* Without an endpoint: the Service that `kubectl quorate mesh connect` creates (src/kubernetes/connect/address.rs). */}}
-    endpoint: {{ .endpoint | default (printf "%s-peer-%s.%s.svc:8443" (include "quorate.fullname" $) .name $.Release.Namespace) | quote }}
+    endpoint: {{ .endpoint | default (printf "%s-peer-%s.%s.svc:8443" (include "quorate.fullname" $) .name (include "quorate.namespace" $)) | quote }}
   {{- end }}
 {{- end }}
 {{- with .Values.mesh.peerCIDRs }}
@@ -185,7 +205,7 @@ keepDeletedBackups: {{ . | quote }}
 placementAfter: {{ . | quote }}
 {{- end }}
 kubernetes:
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "quorate.namespace" . | quote }}
   {{- with include "quorate.watch" . | fromJsonArray }}
   watch: {{ . | toJson }}
   {{- end }}
@@ -259,6 +279,9 @@ kubernetes:
   {{- if .Values.members.autoscaling }}
   autoscaling: true
   {{- end }}
+  {{- if include "quorate.verticalAutoscaling" . }}
+  verticalAutoscaling: true
+  {{- end }}
   trust: /etc/quorate-trust
   {{- if or .Values.mesh.issuerRef.name .Values.mesh.providedRoots }}
   roots: /etc/quorate-roots
@@ -275,6 +298,9 @@ kubernetes:
   {{- if .Values.gardener.enabled }}
   gardener:
     namespaceLabel: {{ .Values.gardener.namespaceLabel | quote }}
+    {{- with .Values.gardener.etcdVersion }}
+    etcdVersion: {{ quote . }}
+    {{- end }}
   {{- end }}
 {{- end }}
 
@@ -363,6 +389,11 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [create, patch]
+{{- end }}
+{{- if include "quorate.verticalAutoscaling" . }}
+- apiGroups: [autoscaling.k8s.io]
+  resources: [verticalpodautoscalers]
+  verbs: [list, watch]
 {{- end }}
 - apiGroups: [apps]
   resources: [statefulsets]

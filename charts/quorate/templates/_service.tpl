@@ -4,7 +4,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .name }}
-  namespace: {{ .root.Release.Namespace }}
+  namespace: {{ include "quorate.namespace" .root }}
   labels:
     {{- include "quorate.labels" .root | nindent 4 }}
     app.kubernetes.io/component: {{ .component }}

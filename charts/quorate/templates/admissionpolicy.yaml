@@ -1,7 +1,7 @@
 {{- $auto := and (eq (toString .Values.protection.enabled) "auto") (eq .Values.scope "Cluster") }}
 {{- if or $auto (eq (toString .Values.protection.enabled) "true") }}
 {{- $name := printf "%s-protection" (include "quorate.clusterwide" .) }}
-{{- $agent := printf "system:serviceaccount:%s:%s" .Release.Namespace (include "quorate.serviceAccount" .) }}
+{{- $agent := printf "system:serviceaccount:%s:%s" (include "quorate.namespace" .) (include "quorate.serviceAccount" .) }}
 # Protects the agent's objects against mistakes. It does not stop an attacker: a user who may change an object may also release
 # it. Objects of Helm have another managed-by and are not affected.
 apiVersion: admissionregistration.k8s.io/v1
@@ -22,7 +22,7 @@ spec:
       matchExpressions:
         - key: kubernetes.io/metadata.name
           operator: In
-          values: {{ append . $.Release.Namespace | uniq | toJson }}
+          values: {{ append . (include "quorate.namespace" $) | uniq | toJson }}
     {{- end }}
     # Not pods: deleting one is the usual way to restart a member, and budgets control evictions.
     resourceRules:

@@ -11,7 +11,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
@@ -108,7 +108,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}
-  namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
+  namespace: {{ .Values.monitoring.namespace | default (include "quorate.namespace" .) }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
@@ -117,7 +117,7 @@ metadata:
     {{- end }}
 spec:
   namespaceSelector:
-    matchNames: [{{ .Release.Namespace }}]
+    matchNames: [{{ include "quorate.namespace" . }}]
   selector:
     matchLabels:
       {{- toYaml $selector | nindent 6 }}

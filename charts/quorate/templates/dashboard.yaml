@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "quorate.fullname" . }}-dashboard
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}

@@ -1,7 +1,7 @@
 {{- if and .Values.gardener.enabled (ne .Values.scope "Namespace") }}
 {{- $name := printf "%s-fence" (include "quorate.clusterwide" .) }}
-{{- $agent := printf "system:serviceaccount:%s:%s" .Release.Namespace (include "quorate.serviceAccount" .) }}
-{{- $annotations := merge (dict "helm.sh/resource-policy" "keep") .Values.commonAnnotations }}
+{{- $agent := printf "system:serviceaccount:%s:%s" (include "quorate.namespace" .) (include "quorate.serviceAccount" .) }}
+{{- $annotations := merge (dict "helm.sh/resource-policy" "keep" "resources.gardener.cloud/keep-object" "true") .Values.commonAnnotations }}
 # Keeps etcd-druid away from the Etcds that quorate runs: each of its operations begins with a write of the status. It
 # also keeps members from being deleted during a move. Like the members, the policy outlives the release.
 apiVersion: admissionregistration.k8s.io/v1

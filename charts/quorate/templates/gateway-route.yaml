@@ -6,7 +6,7 @@ apiVersion: gateway.networking.k8s.io/{{ .Values.mesh.gateway.routeVersion }}
 kind: TLSRoute
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
@@ -46,6 +46,6 @@ metadata:
     app.kubernetes.io/component: gateway
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $role }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ include "quorate.serviceAccount" . }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ include "quorate.serviceAccount" . }}, namespace: {{ include "quorate.namespace" . }}}
 {{- end }}
 {{- end }}

@@ -12,7 +12,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
@@ -54,7 +54,7 @@ spec:
           args:
             - gateway
             - --agent-name={{ include "quorate.agentName" . }}
-            - --agent={{ include "quorate.fullname" . }}.{{ .Release.Namespace }}.svc:8443
+            - --agent={{ include "quorate.fullname" . }}.{{ include "quorate.namespace" . }}.svc:8443
             {{- range $watch }}
             - --namespace={{ . }}
             {{- end }}
@@ -102,7 +102,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
@@ -119,7 +119,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
@@ -159,7 +159,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
@@ -199,7 +199,7 @@ metadata:
     app.kubernetes.io/component: gateway
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ $role }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ $.Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ include "quorate.namespace" $ }}}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "quorate.fullname" . }}-metrics
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}

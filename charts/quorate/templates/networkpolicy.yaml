@@ -3,7 +3,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "quorate.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}

@@ -4,7 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "quorate.fullname" . }}-members
-  namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
+  namespace: {{ .Values.monitoring.namespace | default (include "quorate.namespace" .) }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}

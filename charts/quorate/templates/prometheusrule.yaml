@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "quorate.fullname" . }}
-  namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
+  namespace: {{ .Values.monitoring.namespace | default (include "quorate.namespace" .) }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}

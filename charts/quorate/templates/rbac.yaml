@@ -6,7 +6,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $fullname }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
@@ -64,7 +64,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $fullname }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
@@ -75,7 +75,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ include "quorate.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ include "quorate.namespace" . }}
 {{- /* One template for both: a ClusterRole without a namespace, or a Role in each namespace. */}}
 {{- $watch := include "quorate.watch" . | fromJsonArray }}
 {{- $kind := ternary "Role" "ClusterRole" (gt (len $watch) 0) }}
@@ -112,7 +112,7 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ include "quorate.serviceAccount" $ }}
-    namespace: {{ $.Release.Namespace }}
+    namespace: {{ include "quorate.namespace" $ }}
 {{- end }}
 {{- if include "quorate.nodes" . }}
 ---
@@ -144,6 +144,6 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ include "quorate.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ include "quorate.namespace" . }}
 {{- end }}
 {{- end }}

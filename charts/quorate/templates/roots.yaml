@@ -7,13 +7,13 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ include "quorate.fullname" $ }}-{{ . }}-ca
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ include "quorate.namespace" $ }}
   {{- include "quorate.annotations" $ }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
 spec:
   isCA: true
-  commonName: quorate {{ . }} root of {{ $.Values.cluster.name }}
+  commonName: quorate {{ . }} root of {{ include "quorate.site" $ }}
   secretName: {{ include "quorate.fullname" $ }}-{{ . }}-ca
   duration: 87600h
   usages: [cert sign, crl sign]

@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "quorate.fullname" . }}
-  namespace: {{ .Values.monitoring.namespace | default .Release.Namespace }}
+  namespace: {{ .Values.monitoring.namespace | default (include "quorate.namespace" .) }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
@@ -12,7 +12,7 @@ metadata:
     {{- end }}
 spec:
   namespaceSelector:
-    matchNames: [{{ .Release.Namespace }}]
+    matchNames: [{{ include "quorate.namespace" . }}]
   selector:
     matchLabels:
       {{- include "quorate.selectorLabels" . | nindent 6 }}

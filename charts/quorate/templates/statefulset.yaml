@@ -3,7 +3,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "quorate.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ include "quorate.namespace" . }}
   {{- include "quorate.annotations" . }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
@@ -223,7 +223,7 @@ spec:
         {{- with .Values.backups.storage.hostPath }}
         - name: backups
           hostPath:
-            path: {{ printf "%s/%s.%s" (trimSuffix "/" .) $.Release.Namespace $.Release.Name | quote }}
+            path: {{ printf "%s/%s.%s" (trimSuffix "/" .) (include "quorate.namespace" $) $.Release.Name | quote }}
             type: DirectoryOrCreate
         {{- end }}
         {{- with .Values.extraVolumes }}

@@ -195,10 +195,12 @@ data:
         loadBalancerSourceRanges: ["198.51.100.0/24"]
       nodes: true
       autoscaling: true
+      verticalAutoscaling: true
       trust: /etc/quorate-trust
       sharedStores: ["s3://backups/{namespace}"]
       gardener:
         namespaceLabel: "example.com/quorate"
+        etcdVersion: "3.6"
 ---
 # Source: quorate/templates/dashboard.yaml
 apiVersion: v1
@@ -1069,6 +1071,9 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [create, patch]
+  - apiGroups: [autoscaling.k8s.io]
+    resources: [verticalpodautoscalers]
+    verbs: [list, watch]
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
@@ -1360,7 +1365,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 24c0671486d93df5ef251f99397af65035f284f59a7cdb4eb4aa2b9f4d86bd2d
+        checksum/config: fd864f9cda02582a65c6732c2304c28c109cb464f309c74eb5c32819ded6b9f1
         example.com/owner: platform
       labels:
         helm.sh/chart: quorate-0.3.0
@@ -1730,6 +1735,7 @@ metadata:
   annotations:
     example.com/contact: platform
     helm.sh/resource-policy: keep
+    resources.gardener.cloud/keep-object: "true"
   labels:
     helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh
@@ -1836,6 +1842,7 @@ metadata:
   annotations:
     example.com/contact: platform
     helm.sh/resource-policy: keep
+    resources.gardener.cloud/keep-object: "true"
   labels:
     helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: mesh

@@ -125,3 +125,4 @@ networkPolicy:
 gardener:
   enabled: true
   namespaceLabel: example.com/quorate
+  etcdVersion: "3.6"

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use quorate_agent::fault::Fault;
-use quorate_api::crd::{self, FederatedEtcd};
+use quorate_api::crd::FederatedEtcd;
 use quorate_core::id::ClusterId;
 use quorate_kubernetes::members::MemberObjects;
 use quorate_kubernetes::{names, objects, secret_files};
@@ -28,8 +28,6 @@ use crate::report;
 
 /// On the old StatefulSet, from the point of no return on. The policy of the chart guards its spec then.
 const REPLACED: &str = "quorate.dev/replaced";
-/// The field manager that keeps `spec.version` after the adoption.
-const VERSION_MANAGER: &str = "quorate-gardener-version";
 /// Timeout for the requests to an old member.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -177,18 +175,13 @@ impl Pass<'_> {
         }
         let (old, spec) = (self.old().await?, &before.data["spec"]);
         let next = adoption::next(phase, &old, &typed);
-        let (name, parameters) = (before.name_any(), PatchParams::apply(VERSION_MANAGER).force());
-        let version = json!({
-            "apiVersion": crd::API_VERSION, "kind": crd::KIND, "metadata": {"name": name, "uid": before.uid()},
-            "spec": {"version": spec["version"]},
-        });
-        self.federations.patch(&name, &parameters, &Patch::Apply(version)).await?;
+        self.keep_version(before).await?;
         match next.act {
             Act::Wait => {}
             Act::Stop(replicas) => self.stop(replicas).await?,
             Act::End => return Ok(Adopted::Fully),
             Act::Leave => {
-                self.federations.delete(&name, &DeleteParams::default()).await?;
+                self.federations.delete(&before.name_any(), &DeleteParams::default()).await?;
                 return Ok(Adopted::Not);
             }
         }
@@ -210,6 +203,10 @@ impl Pass<'_> {
         federation["metadata"]["annotations"] = json!({names::INITIAL: names::SPENT});
         let spec = &mut federation["spec"];
         (spec["adopt"], spec["version"]) = (section, version.clone());
+        // The old members are stopped only after a verified backup.
+        if spec["backup"]["localCopies"] == "None" {
+            spec["backup"]["localCopies"] = json!("Newest");
+        }
         if !lost.is_empty() {
             spec["clusters"][0]["lostMembers"] = json!(lost);
         }
@@ -255,7 +252,10 @@ impl Pass<'_> {
         self.fenced().await?;
         let (name, parameters, sets) =
             (self.etcd.name_any(), PatchParams::default(), self.api::<StatefulSet>());
-        let mark = json!({"metadata": {"annotations": {REPLACED: "true"}}});
+        // Gardener's webhook derives the pod template from the replicas, so scaling would restart the other pods.
+        let strategy = json!({"type": "OnDelete", "rollingUpdate": null});
+        let mark =
+            json!({"metadata": {"annotations": {REPLACED: "true"}}, "spec": {"updateStrategy": strategy}});
         sets.patch(&name, &parameters, &Patch::Merge(mark)).await?;
         let services = self.api::<Service>();
         let service = MemberObjects::client_service(&services, &name).await?;

@@ -44,7 +44,7 @@ pub(super) fn after(
         // Nothing keeps a shoot from leaving.
         _ if operation == Operation::Migrate => None,
         Some(label) => Some(format!(
-            "site {site}: quorate runs etcds only in namespaces with the label {label}=true; set that label, or \
+            "site {site}: quorate takes new etcds only in namespaces with the label {label}=true; set that label, or \
              change gardener.namespaceLabel of the chart"
         )),
         None if !extension.data["spec"]["providerConfig"].is_null() => Some(format!(
