@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# gardener.sh [current|previous|contract|druid|adoption|way-back]...: gardenlet's own code in a real cluster, which it starts and stops.
-# current, previous (default: both): that minor of Gardener against quorate. contract: the cases must fail without any one
+# gardener.sh [current|previous|clouds|autoscaling|contract|druid|adoption|way-back]...: gardenlet's own code in a real cluster, which it starts and stops.
+# current, previous: that minor of Gardener against quorate. clouds: a shoot with the Secret of each provider.
+# autoscaling: the recommendations of a VerticalPodAutoscaler. These four are the default. contract: the cases must fail without any one
 # thing that gardenlet needs. druid: the same cases against etcd-druid.
 # adoption: from etcd-druid to quorate, back, and to a second seed. way-back: to etcd-druid from a backup. The last three
 # need QUORATE_DRUID, a folder with the static programs etcd-druid and etcd-wrapper.
@@ -8,14 +9,14 @@
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
 
-[[ $# -gt 0 ]] || set -- current previous
+[[ $# -gt 0 ]] || set -- current previous clouds autoscaling
 seeds=(seed) druid=
 for suite in "$@"; do
   case $suite in
-    current | previous | contract) ;;
+    current | previous | clouds | autoscaling | contract) ;;
     druid | way-back) druid=1 ;;
     adoption) druid=1 seeds=(seed second) ;;
-    *) die "usage: gardener.sh [current|previous|contract|druid|adoption|way-back]..." ;;
+    *) die "usage: gardener.sh [current|previous|clouds|autoscaling|contract|druid|adoption|way-back]..." ;;
   esac
 done
 [[ -z $druid || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||
@@ -48,18 +49,28 @@ KUBECONFIG=$(CLUSTERS="seed:3 ${seeds[1]:-}" e2e/kubernetes/up.sh)
 declare -A node=([seed]=10.99.0.11 [second]=10.99.0.21)
 export KUBECONFIG BUCKET=http://${node[seed]}:30009
 
+# In the pods of the agents these names lead to the test program.
+hosts=({s3,sts}.cn-north-1.amazonaws.com.cn {storage,sts}.googleapis.com devstoreaccount1.blob.core.windows.net)
+export CLOUDS=$run/seed
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=clouds -keyout "$CLOUDS/tls.key" -out "$CLOUDS/tls.crt" \
+  -addext basicConstraints=CA:FALSE -addext "subjectAltName=$(IFS=, && echo "${hosts[*]/#/DNS:}")" 2>/dev/null
+charts/gardener/package.sh >"$work/extension.yaml"
+
 install() { # SEED OTHER
   local mesh='service: {type: ClusterIP}'
   [[ ${#seeds[@]} -eq 1 ]] ||
     mesh="service: {type: NodePort, nodePort: 30043}, exposure: {mode: NodePort}, peers: [{name: $2, endpoint: '${node[$2]}:30043'}]"
-  helm install quorate-crds charts/quorate-crds --kube-context "$1" --namespace quorate-system --create-namespace
-  helm install quorate charts/quorate --kube-context "$1" --namespace quorate-system --wait --values - <<VALUES
-cluster: {name: $1, zones: [$1-a, $1-b, $1-c]}
+  kubectl --context "$1" create priorityclass gardener-system-900 --value 999998900
+  kubectl --context "$1" create namespace quorate-system
+  kubectl --context "$1" create configmap clouds --namespace quorate-system --from-file "$CLOUDS/tls.crt"
+  "$gardener/current" render "$work/extension.yaml" "$1" <<VALUES | kubectl --context "$1" apply --server-side -f -
 image: {repository: quorate.test/quorate, tag: dev}
-mesh: {id: 6f0c8d1e-0000-4000-8000-000000000001, trustDomain: quorate.test, $mesh}
+mesh: {$mesh}
 members: {etcdImages: {"3.5": "$(image_of 3.5)", "3.6": "$(image_of 3.6)"}}
-gardener: {enabled: true}
+backups: {authorities: clouds}
+hostAliases: [{ip: ${node[seed]}, hostnames: [$(IFS=, && echo "${hosts[*]}")]}]
 VALUES
+  kubectl --context "$1" wait statefulset/quorate --namespace quorate-system --for 'jsonpath={.status.readyReplicas}=3' --timeout 5m
 }
 
 # Addresses and names of Services are known only in a node, and to the DNS server of the cluster.
@@ -73,13 +84,21 @@ inside=(nsenter --net=/run/netns/quorate-seed-1 unshare --mount
   kubectl run bucket --image quorate.test/gofakes3:1 -- -quiet -backend memory -initialbucket backups -autobucket -host 0.0.0.0:9000
   kubectl create service nodeport bucket --tcp 9000 --node-port 30009
   kubectl label pod bucket app=bucket
+  "${inside[@]}" "$gardener/current" definitions
   install seed second
+  if [[ " $* " == *" clouds "* ]]; then
+    "$stack/store-server.sh" --install azurite
+    launch "$run/seed" azurite "${inside[@]}" "$stack/store-server.sh" azurite 10000
+    disown
+    for container in backups second; do
+      within 120 "Azurite" "${inside[@]}" "$stack/store-server.sh" --bucket azurite 10000 "$container"
+    done
+  fi
   if [[ ${#seeds[@]} -eq 2 ]]; then
     install second seed
     within 120 "the roots of both seeds" "$(target_dir)/debug/quorate" mesh connect -n quorate-system --context seed --context second
   fi
   if [[ -n $druid ]]; then
-    "${inside[@]}" "$gardener/current" definitions
     cat >"$run/seed/images.yaml" <<IMAGES
 images:
   - {name: etcd-wrapper-next, repository: quorate.test/etcd-wrapper, tag: "1"}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # store-server.sh KIND PORT: runs a server for backups on a port of the loopback interface: gofakes3 or moto (S3), azurite
 # (Azure). Its data are deleted when it ends.
-# store-server.sh --bucket KIND PORT: creates the bucket `backups` there as soon as it answers.
+# store-server.sh --bucket KIND PORT [NAME]: creates the bucket `backups` there as soon as it answers; azurite takes a name.
 # store-server.sh --install KIND...: only installs them into the cache; moto comes from PyPI, azurite from npm.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -46,13 +46,13 @@ case $1 in
       gofakes3) ;; # it makes its own
       moto) curl --silent --fail --retry 100 --retry-connrefused --retry-delay 1 -X PUT "http://127.0.0.1:$3/backups" ;;
       azurite)
-        cd "$folder" && PORT=$3 node -e '
+        cd "$folder" && PORT=$3 NAME=${4:-backups} node -e '
           const { BlobServiceClient } = require("@azure/storage-blob");
           const key = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
           const at = `http://127.0.0.1:${process.env.PORT}/devstoreaccount1`;
           BlobServiceClient.fromConnectionString(
             `DefaultEndpointsProtocol=http;AccountName=devstoreaccount1;AccountKey=${key};BlobEndpoint=${at};`,
-          ).getContainerClient("backups").createIfNotExists().then(() => {}, (e) => { console.error(e.message); process.exit(1); });'
+          ).getContainerClient(process.env.NAME).createIfNotExists().then(() => {}, (e) => { console.error(e.message); process.exit(1); });'
         ;;
     esac
     ;;

@@ -20,6 +20,7 @@ import (
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -178,6 +179,37 @@ func (s *shoot) oneToThree(ctx context.Context) error {
 		// Each node has a zone of its own. etcd-druid leaves the spreading to a webhook of Gardener.
 		return errors.Join(expect(voters == 3 && (s.druid || len(nodes) == 3), "%d voters on %v", voters, nodes), s.healthy(s.main)(ctx))
 	})
+}
+
+// evictable waits until the budgets of etcd-events allow between so many evictions.
+func (s *shoot) evictable(least, most int32) step {
+	return func(ctx context.Context) error {
+		return until(ctx, "the budgets of etcd-events", func() error {
+			all, allowed := &policyv1.PodDisruptionBudgetList{}, int32(0)
+			err := s.client.List(ctx, all, client.InNamespace(s.namespace), client.MatchingLabels{"quorate.dev/federation": "etcd-events"})
+			for _, budget := range all.Items {
+				allowed += budget.Status.DisruptionsAllowed
+			}
+			return errors.Join(err, expect(least <= allowed && allowed <= most, "they allow %d", allowed))
+		})
+	}
+}
+
+// defaults: a new etcd has a minor that etcd-druid can take back, and only one with a store has backups.
+func (s *shoot) defaults(ctx context.Context) (err error) {
+	for name, backups := range map[string]bool{"etcd-main": true, "etcd-events": false} {
+		found := s.federation()
+		err = errors.Join(err, s.client.Get(ctx, client.ObjectKey{Namespace: s.namespace, Name: name}, found),
+			same("the version of "+name, "3.5", at(found.Object, "spec version")),
+			same("the backups of "+name, backups, at(found.Object, "status backup enabled")))
+	}
+	return errors.Join(err, s.evictable(1, 1)(ctx))
+}
+
+// highAvailability grows both etcds. At most the member whose turn it is stays evictable.
+func (s *shoot) highAvailability(ctx context.Context) error {
+	s.events = s.etcd(constants.ETCDRoleEvents, 3)
+	return steps(ctx, s.events.Deploy, s.oneToThree, s.events.Wait, s.healthy(s.events), s.evictable(0, 1))
 }
 
 // admitted checks at each member whether it admits a client. It must hold as soon as gardenlet's wait has ended.

@@ -75,6 +75,8 @@ func request(ctx context.Context, method, url, body string, identity *tls.Config
 type keys struct {
 	acknowledged, failed, lost int
 	cluster                    uint64
+	// Attempts that were repeated.
+	retried int
 	// The members that etcd-druid has had at first.
 	olds []uint64
 }
@@ -92,6 +94,7 @@ func (k *keys) put(c *clientv3.Client) error {
 			k.acknowledged++
 			return nil
 		}
+		k.retried++
 	}
 	k.failed++
 	return err

@@ -59,11 +59,8 @@ func webhooks() (*httptest.Server, *registration.MutatingWebhookConfiguration) {
 			Name:              "row-" + number + ".quorate.test",
 			ClientConfig:      registration.WebhookClientConfig{URL: new(server.URL + "/" + number), CABundle: root},
 			NamespaceSelector: &metav1.LabelSelector{MatchLabels: map[string]string{withoutLabel: number}},
-			Rules: []registration.RuleWithOperations{{
-				Operations: []registration.OperationType{registration.Create, registration.Update},
-				Rule:       registration.Rule{APIGroups: []string{"*"}, APIVersions: []string{"*"}, Resources: []string{r.resource}},
-			}},
-			SideEffects: new(registration.SideEffectClassNone), AdmissionReviewVersions: []string{"v1"},
+			Rules:             writesOf(r.resource),
+			SideEffects:       new(registration.SideEffectClassNone), AdmissionReviewVersions: []string{"v1"},
 		})
 	}
 	return server, all

@@ -6,8 +6,9 @@ import (
 	"strings"
 
 	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
-	utilclient "github.com/gardener/gardener/pkg/utils/kubernetes/client"
-	corev1 "k8s.io/api/core/v1"
+	gardenlet "github.com/gardener/gardener/pkg/gardenlet/controller/shoot/shoot"
+	"github.com/go-logr/logr"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/config"
 )
@@ -23,8 +24,34 @@ func (s *shoot) clean(ctx context.Context, account string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(utilclient.ForceDeleteObjects(c, s.namespace, &corev1.SecretList{})(ctx),
-		utilclient.ForceDeleteObjects(c, s.namespace, &corev1.ConfigMapList{})(ctx))
+	return gardenlet.NewCleaner(logr.Discard(), c, nil, s.namespace).DeleteKubernetesResources(ctx)
+}
+
+// forceDelete has the steps of gardenlet's flow that concern etcd.
+func (s *shoot) forceDelete(ctx context.Context) error {
+	deleted := func(ctx context.Context) error {
+		return errors.Join(s.main.WaitCleanup(ctx), s.events.WaitCleanup(ctx), s.clean(ctx, "gardenlet"))
+	}
+	return steps(ctx, s.kept, s.main.Destroy, s.events.Destroy, deleted, s.end)
+}
+
+// namesake: a new shoot with the name of a deleted one has another entry in the bucket, and none of the old data.
+func (s *shoot) namesake(ctx context.Context) error {
+	next := s.sibling()
+	if err := next.beginAs(ctx, metav1.ObjectMeta{Name: s.namespace}, true); err != nil {
+		return err
+	}
+	next.entry += "--namesake"
+	empty := func(ctx context.Context) error {
+		c, err := next.connect(ctx, "etcd-main")
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		found, err := c.Get(ctx, key(0))
+		return expect(err == nil && found.Count == 0 && found.Header.ClusterId != s.keys.cluster, "%v %v", found, err)
+	}
+	return steps(ctx, next.deployBoth, empty, next.writeBoth, next.destroy)
 }
 
 // forcedDeletion: gardenlet may delete the Secrets of quorate, and other accounts may not.

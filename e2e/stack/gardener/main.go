@@ -1,7 +1,9 @@
 // gardener SUITE: drives gardenlet's own component packages, unchanged, against the context "seed" of KUBECONFIG. It has
 // to run where the names of Services resolve. BUCKET is the URL of an S3 server with the buckets "backups" and "second";
 // QUORATE and ETCDBRCTL are the paths of those programs; the working directory is the root of the project. The last line
-// is JSON.
+// is JSON. CLOUDS is a folder with a certificate for the hosts of the clouds.
+//
+// gardener render FILE SEED: prints the objects of the extension in FILE.
 package main
 
 import (
@@ -51,6 +53,7 @@ var life = []test{
 	{"hibernate", (*shoot).hibernate},
 	{"one_to_three", (*shoot).oneToThree},
 	{"rotate_authorities", (*shoot).rotate},
+	{"memory", (*shoot).memory},
 }
 
 var end = []test{{"migrate", (*shoot).migrate}, {"destroy", (*shoot).destroy}}
@@ -67,6 +70,8 @@ var suites = map[string]suite{
 	"definitions": {run: (*shoot).inTurn},
 	"quorate": {run: (*shoot).inTurn, cases: slices.Concat(life, []test{
 		{"policies", (*shoot).policies},
+		{"defaults", (*shoot).defaults},
+		{"in_place", (*shoot).growInPlace},
 		{"refusals", (*shoot).refusals},
 		{"extension", (*shoot).extension},
 		{"forced_deletion", (*shoot).forcedDeletion},
@@ -74,6 +79,23 @@ var suites = map[string]suite{
 		{"provided_certificates", (*shoot).provided},
 		{"backups_of_druid", (*shoot).fromDruid},
 	}, end)},
+	"clouds": {run: (*shoot).inEachCloud, cases: []test{
+		{"deploy", (*shoot).deployBoth},
+		{"write", (*shoot).writeBoth},
+		{"hibernate", (*shoot).hibernate},
+		{"high_availability", (*shoot).highAvailability},
+		{"migrate", (*shoot).migrate},
+		{"defaults", (*shoot).defaults},
+		{"force_delete", (*shoot).forceDelete},
+		{"namesake", (*shoot).namesake},
+	}},
+	"autoscaling": {run: (*shoot).chained, cases: []test{
+		{"deploy", (*shoot).deployLimited},
+		{"in_place", (*shoot).growInPlace},
+		{"restart_agents", (*shoot).restartAgents},
+		{"with_restarts", (*shoot).shrinkWithRestarts},
+		{"destroy", func(s *shoot, ctx context.Context) error { return steps(ctx, s.main.Destroy, s.end) }},
+	}},
 	"druid": {run: (*shoot).inTurn, druid: true, cases: slices.Concat(life, []test{{"policies", (*shoot).policies}}, end)},
 	// What the rows are tried with.
 	"contract": {run: (*shoot).contract, cases: slices.Concat(life, []test{
@@ -152,13 +174,14 @@ func steps(ctx context.Context, all ...func(context.Context) error) error {
 func (s *shoot) try(c test, result *report) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	begun := time.Now()
+	begun, before := time.Now(), *s.keys
 	if err := c.run(s, ctx); err != nil {
 		fmt.Fprintf(os.Stderr, "FAIL  %s %s %s: %v\n", result.Gardener, result.suite, c.name, err)
 		return err
 	}
 	result.Passed++
-	fmt.Fprintf(os.Stderr, "ok    %s %s %s, %.0f s\n", result.Gardener, result.suite, c.name, time.Since(begun).Seconds())
+	fmt.Fprintf(os.Stderr, "ok    %s %s %s, %.0f s, %d failed attempts, %d failed writes\n", result.Gardener, result.suite, c.name,
+		time.Since(begun).Seconds(), s.keys.retried-before.retried, s.keys.failed-before.failed)
 	return nil
 }
 
@@ -183,6 +206,13 @@ func (s *shoot) chained(cases []test, result *report) error {
 }
 
 func main() {
+	if len(os.Args) == 4 && os.Args[1] == "render" {
+		if err := render(os.Args[2], os.Args[3]); err != nil {
+			fmt.Fprintln(os.Stderr, "cannot install the extension:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	// More often than gardenlet, so that a status that is good for a moment only would end a wait too early.
 	etcd.DefaultInterval = 250 * time.Millisecond
 	etcd.DefaultSevereThreshold = 30 * time.Second
@@ -203,7 +233,7 @@ func main() {
 		err = s.begin(context.Background(), !s.druid)
 	}
 	if err == nil {
-		err = suite.run(s, suite.cases, &result)
+		err = s.withWebhooks(context.Background(), func(context.Context) error { return suite.run(s, suite.cases, &result) })
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "cannot prepare the seed, or clean it up:", err)

@@ -34,7 +34,7 @@ const ofDruid = "src/snapshot/tests/fixtures/etcd-backup-restore/gzip/x/v2/*"
 func (s *shoot) copyBackups(ctx context.Context, wait time.Duration) error {
 	store := func(bucket string) druid.StoreSpec {
 		return druid.StoreSpec{
-			Provider: new(druid.StorageProvider("aws")), Container: &bucket, Prefix: s.entry + "/etcd-main",
+			Provider: new(druid.StorageProvider(s.cloud.name)), Container: &bucket, Prefix: s.entry + "/etcd-main",
 			SecretRef: &corev1.SecretReference{Name: "etcd-backup"},
 		}
 	}

@@ -68,7 +68,7 @@ func (s *shoot) settings(ctx context.Context) error {
 		return err
 	}
 	spread := slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(rule corev1.TopologySpreadConstraint) bool {
-		return rule.TopologyKey == corev1.LabelTopologyZone && rule.WhenUnsatisfiable == corev1.DoNotSchedule
+		return rule.TopologyKey == corev1.LabelTopologyZone && rule.WhenUnsatisfiable == corev1.DoNotSchedule && rule.MinDomains != nil
 	})
 	federated := s.federation()
 	return errors.Join(err, expect(spread, "the pods are not spread over zones"),

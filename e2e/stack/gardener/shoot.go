@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"os"
 	"time"
 
 	"github.com/Masterminds/semver/v3"
@@ -49,6 +48,7 @@ type shoot struct {
 	// More labels for its namespace.
 	labels map[string]string
 	// Where its backups are.
+	cloud         cloud
 	bucket, entry string
 	secrets       secretsmanager.Interface
 	main          etcd.Interface
@@ -76,7 +76,7 @@ func newShoot(ctx context.Context, seed string) (*shoot, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &shoot{client: c, seed: semver.MustParse(server.GitVersion), keys: &keys{}}
+	s := &shoot{client: c, seed: semver.MustParse(server.GitVersion), keys: &keys{}, cloud: plainS3}
 	druid, first := etcd.NewCRD(c, s.seed)
 	autoscaler, second := vpa.NewCRD(c, nil)
 	monitoring, third := prometheusoperator.NewCRDs(c)
@@ -95,20 +95,16 @@ func newShoot(ctx context.Context, seed string) (*shoot, error) {
 
 // sibling is another shoot in the same seed.
 func (s *shoot) sibling() *shoot {
-	return &shoot{client: s.client, seed: s.seed, labels: s.labels, keys: &keys{}}
+	return &shoot{client: s.client, seed: s.seed, labels: s.labels, cloud: s.cloud, keys: &keys{}}
 }
 
 // begin creates the namespace of a highly available control plane with its Secrets.
 func (s *shoot) begin(ctx context.Context, optIn bool) error {
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
-		GenerateName: "shoot--test--",
-		Labels:       maps.Clone(s.labels),
-		Annotations:  map[string]string{"high-availability-config.resources.gardener.cloud/failure-tolerance-type": "zone"},
-	}}
-	if optIn {
-		metav1.SetMetaDataLabel(&namespace.ObjectMeta, optInLabel, "true")
-	}
-	return errors.Join(s.create(ctx, namespace), s.authorities(ctx, nil))
+	return s.beginAs(ctx, metav1.ObjectMeta{GenerateName: "shoot--test--", Labels: maps.Clone(s.labels)}, optIn)
+}
+
+func (s *shoot) beginAs(ctx context.Context, namespace metav1.ObjectMeta, optIn bool) error {
+	return errors.Join(s.create(ctx, &corev1.Namespace{ObjectMeta: namespace}), s.reconcileNamespace(ctx, optIn), s.authorities(ctx, nil))
 }
 
 // create creates a namespace with the credentials of its bucket.
@@ -120,9 +116,7 @@ func (s *shoot) create(ctx context.Context, namespace *corev1.Namespace) error {
 	s.namespace, s.bucket, s.entry = namespace.Name, firstBucket, namespace.Name
 	bucket := &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: "etcd-backup", Namespace: s.namespace},
-		StringData: map[string]string{
-			"accessKeyID": "test", "secretAccessKey": "test", "region": "us-east-1", "endpoint": os.Getenv("BUCKET"),
-		},
+		StringData: maps.Clone(s.cloud.secret),
 	}
 	return s.client.Create(ctx, bucket)
 }
@@ -149,13 +143,11 @@ func (s *shoot) etcd(role string, replicas int32) etcd.Interface {
 		Role: role, Class: etcd.ClassNormal, Replicas: &replicas, StorageCapacity: "10Gi",
 		DefragmentationSchedule: new("7 3 * * *"), RuntimeKubernetesVersion: s.seed, PriorityClassName: priority,
 		HighAvailabilityEnabled: replicas > 1, TopologyAwareRoutingEnabled: replicas > 1,
-		// As the webhooks of AWS, GCP and Azure set it where no class is configured.
-		StorageClassName: new(""),
 	}
 	if role == constants.ETCDRoleMain {
 		values.Class, values.StorageCapacity = etcd.ClassImportant, "25Gi"
 		values.BackupConfig = &etcd.BackupConfig{
-			Provider: "aws", Container: s.bucket, SecretRefName: "etcd-backup", Prefix: s.entry,
+			Provider: s.cloud.name, Container: s.bucket, SecretRefName: "etcd-backup", Prefix: s.entry,
 			FullSnapshotSchedule: "9 3 * * *",
 		}
 	}
