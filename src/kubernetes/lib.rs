@@ -8,13 +8,11 @@
 //! | `network` | routing between sites, and the fallback of clients |
 //! | [`gateway`] | `quorate gateway`: one port for the agent and all members of a site |
 //! | [`members`] | the requests that apply and delete the objects of members |
-//! | `autoscaling` | the recommendations of VerticalPodAutoscalers |
-//! | [`watch`] | caches of pods, nodes and Services, and the repair of changed objects |
+//! | [`watch`] | caches of pods, nodes, Services and autoscalers, and the repair of changed objects |
 //! | [`objects`] | pure functions that build what is applied |
 //! | [`connect`] | `quorate mesh connect` |
 
 pub mod active;
-mod autoscaling;
 pub mod client;
 pub mod connect;
 pub mod gateway;

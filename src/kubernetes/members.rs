@@ -33,10 +33,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::autoscaling::Sizing;
 use crate::client::{refusal, resource};
 use crate::names;
 use crate::objects::{self, Owner};
+use crate::watch::autoscaling::Sizing;
 use crate::watch::healing::Healing;
 
 /// The client for the StatefulSets, Services, Secrets and budgets of members; cheap to clone.

@@ -39,7 +39,6 @@ use quorate_link::repeats::Failing;
 use quorate_link::tls::provided::server_roots;
 use tokio::sync::watch;
 
-use crate::autoscaling::Sizing;
 use crate::members::version_check::CheckResult;
 use crate::members::{MemberObjects, Workload};
 use crate::names::{self, MARK_KEY};
@@ -48,6 +47,7 @@ use crate::network::peer_routing::PeerRouting;
 use crate::network::topology::{Topology, update};
 use crate::objects::{has_other_supervisor, paths, port};
 use crate::secret_files;
+use crate::watch::autoscaling::Sizing;
 use crate::watch::cache::ClusterCache;
 
 /// Interval of certificate checks; leaf certificates are renewed at two thirds of their ninety days.

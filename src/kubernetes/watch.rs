@@ -1,5 +1,6 @@
 //! Watches objects without end, and logs each interruption once.
 
+pub(crate) mod autoscaling;
 pub(crate) mod cache;
 pub(crate) mod healing;
 pub mod index;

@@ -634,11 +634,11 @@ spec:
       expression: >-
         !has(request.userInfo.groups) || !request.userInfo.groups.exists(group,
         group in ["system:nodes", "system:serviceaccounts:kube-system"])
-    # The forced deletion of a shoot deletes them before the namespace.
+    # The forced deletion of a shoot deletes them before the namespace, and then removes their finalizers.
     - name: not-a-deletion-by-gardenlet
       expression: >-
-        !(request.userInfo.username == "system:serviceaccount:garden:gardenlet" && request.operation == "DELETE"
-        && request.resource.resource in ["secrets", "configmaps"])
+        !(request.userInfo.username == "system:serviceaccount:garden:gardenlet" && request.resource.resource in ["secrets", "configmaps"]
+        && (request.operation == "DELETE" || (has(object.data) && has(oldObject.data) && object.data == oldObject.data)))
   variables:
     - name: wasReleased
       expression: >-

@@ -8,6 +8,7 @@ import (
 	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
 	gardenlet "github.com/gardener/gardener/pkg/gardenlet/controller/shoot/shoot"
 	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/config"
@@ -62,6 +63,14 @@ func (s *shoot) forcedDeletion(ctx context.Context) error {
 	}
 	events := s.etcd(constants.ETCDRoleEvents, 1)
 	if err := steps(ctx, events.Deploy, events.Wait, events.Destroy); err != nil {
+		return err
+	}
+	// gardenlet also patches a Secret that still exists after its deletion, or exists again.
+	held := metav1.ObjectMeta{
+		Namespace: s.namespace, Name: "held", Finalizers: []string{"quorate.test/waits"},
+		Labels: map[string]string{"app.kubernetes.io/managed-by": "quorate"},
+	}
+	if err := s.client.Create(ctx, &corev1.Secret{ObjectMeta: held, StringData: map[string]string{"key": "value"}}); err != nil {
 		return err
 	}
 	other := s.clean(ctx, "other")

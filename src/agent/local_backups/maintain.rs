@@ -30,6 +30,13 @@ fn maintained(assignment: &Assignment) -> Option<(Uid, bool)> {
     assignment.uid.filter(|_| assignment.role != Role::Deleted).map(|uid| (uid, assignment.bound))
 }
 
+/// Whether the newest epoch has replaced another one within the day for which a rollback can be taken back.
+fn restored_lately(sets: &Sets, now_s: u64) -> bool {
+    let (all, epoch) = (sets.newest_first(), sets.newest().map(|set| set.head.epoch));
+    let (after, before): (Vec<_>, Vec<_>) = all.into_iter().partition(|set| Some(set.head.epoch) == epoch);
+    !before.is_empty() && after.iter().all(|set| now_s.saturating_sub(set.head.file.made_s) < 24 * 3_600)
+}
+
 impl LocalBackups {
     /// Lists, reads, verifies and prunes the files whenever that is due. Never returns.
     pub(crate) async fn maintain(&self) {
@@ -142,7 +149,8 @@ impl LocalBackups {
 
     async fn verify(&self, uid: Uid, set: FileId) {
         // Half of the room is for the next backup set, as long as that is not verified.
-        let most = if self.keeps_newest_only() { 0 } else { (self.size_limit() / 2) >> 20 };
+        let undoable = self.sets().map_or(true, |sets| restored_lately(&sets, Clock::unix_seconds()));
+        let most = if self.keeps_newest_only() && !undoable { 0 } else { (self.size_limit() / 2) >> 20 };
         let verified = self.prune(&self.path(), uid, &["--max-size", &most.to_string()], None).await;
         // A bad file is found and replaced; that is no failure of the whole set.
         let scanned = self.scan(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;

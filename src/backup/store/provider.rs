@@ -23,6 +23,14 @@ fn configured<B, K: FromStr>(builder: B, options: &Options, with: fn(B, K, Strin
 /// The bucket of a URL, and the path in it.
 pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<(Box<dyn ObjectStore>, Path)> {
     let (scheme, path) = ObjectStoreScheme::parse(url)?;
+    let endpoints: &[&str] = match scheme {
+        ObjectStoreScheme::AmazonS3 => &["aws_endpoint", "aws_endpoint_url", "aws_endpoint_url_s3"],
+        ObjectStoreScheme::GoogleCloudStorage => &["google_base_url"],
+        _ => &[],
+    };
+    for (name, value) in options.iter().filter(|(name, _)| endpoints.contains(&name.as_str())) {
+        workload_identity::check_url(&name.to_ascii_uppercase(), value)?;
+    }
     // It counts from the start of the first attempt, so a request that stalls is sent three times.
     let retry = RetryConfig { retry_timeout: REQUEST_TIMEOUT * 5 / 2, ..RetryConfig::default() };
     let store: Box<dyn ObjectStore> = match scheme {
@@ -47,4 +55,14 @@ pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<(Box<dyn
         _ => return object_store::parse_url_opts(url, options),
     };
     Ok((store, path))
+}
+
+#[test]
+fn an_endpoint_that_is_no_url_is_refused_by_name() {
+    for (url, name) in [("s3://b", "AWS_ENDPOINT"), ("gs://b", "GOOGLE_BASE_URL")] {
+        for value in ["127.0.0.1:9", "localhost:9", "https://s3.test\n", ""] {
+            let opened = open(&url.parse().unwrap(), vec![(name.to_ascii_lowercase(), value.to_owned())]);
+            assert!(opened.unwrap_err().to_string().contains(name), "{name}={value}");
+        }
+    }
 }

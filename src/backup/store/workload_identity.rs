@@ -14,6 +14,7 @@ use object_store::aws::{AwsCredential, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpConnector as _, ReqwestConnector};
 use object_store::gcp::{GcpCredential, GcpCredentialProvider};
 use object_store::{ClientConfigKey, ClientOptions, CredentialProvider, Error, Result};
+use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 use serde::Deserialize;
 use serde_json::json;
@@ -69,10 +70,25 @@ fn client(options: &Options, prefix: &str) -> Result<HttpClient> {
         .connect(&known.fold(ClientOptions::new(), |all, (key, value)| all.with_config(key, value)))
 }
 
+/// The client of `object_store` panics for a URL without a scheme.
+pub(super) fn check_url(what: &str, text: &str) -> Result<()> {
+    if url::Url::parse(text).is_ok_and(|url| ["http", "https"].contains(&url.scheme()))
+        && text.parse::<http::Uri>().is_ok()
+    {
+        return Ok(());
+    }
+    Err(Error::Generic {
+        store: "endpoint",
+        source: format!("{what} is {text:?}, and must be a URL such as https://host:port").into(),
+    })
+}
+
 async fn send(client: &HttpClient, request: Builder, body: String) -> Result<Bytes> {
     let request = request.body(body.into()).map_err(failed)?;
     let url = request.uri().clone();
-    let answer = client.execute(request).await.map_err(failed)?;
+    check_url("the token service", &url.to_string())?;
+    let answer =
+        client.execute(request).await.map_err(|error| failed(format!("{url}: {}", chain(&error))))?;
     let (status, body) = (answer.status(), answer.into_body().bytes().await.map_err(failed)?);
     if status.is_success() {
         return Ok(body);

@@ -86,6 +86,7 @@ pub(super) async fn cover(client: &Client, status: &Status, point: RestorePoint)
     let Some(wanted) = (if covered { None } else { client.save(namespace, name).await? }) else {
         return Ok(());
     };
+    super::snapshots::require_backups(status)?;
     let mut spinner = Spinner::start("backing up the latest changes");
     while clock.elapsed() < BACKUP_TIMEOUT {
         if let Some(view) = view().await? {

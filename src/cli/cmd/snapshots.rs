@@ -147,10 +147,23 @@ fn text((federation, held): &Held) -> String {
     format!("{federation}\n{}{notes}", table(2, &headings, held.iter().map(row).collect()))
 }
 
+/// Fails if a request for a backup would never be served.
+pub(super) fn require_backups(status: &Status) -> Result<(), Failure> {
+    if status.conditions.iter().any(|condition| condition.reason == Code::NoBackup.name()) {
+        let failure =
+            Failure::message(Exit::Usage, format!("the agent keeps no backups of {}", full_name(status)));
+        return Err(
+            failure.hint("remove spec.backup.localCopies: None at every site, or complete the adoption")
+        );
+    }
+    Ok(())
+}
+
 /// Requests a backup of everything, and waits until enough sites hold it.
 async fn saved(client: &Client, status: &Status, timeout: Duration) -> Result<(), Failure> {
     let name = full_name(status);
     let none = || Failure::message(Exit::Usage, format!("the agent keeps no backups of {name}"));
+    require_backups(status)?;
     let SaveReport { revision: wanted, request } =
         client.save(&status.namespace, &status.name).await?.ok_or_else(none)?;
     let sealed = status.hibernated.as_ref().and_then(|stopped| stopped.revision?.try_into().ok());

@@ -31,8 +31,8 @@ use crate::names;
 pub(crate) const ETCD: &str = "etcd";
 /// The init container that installs the supervisor.
 const INSTALL: &str = "quorate";
-/// The default requests of a member.
-const INSTALL_AT_MOST: [(&str, &str); 2] = [("cpu", "100m"), ("memory", "256Mi")];
+/// From what the init container needs to the default requests of a member.
+const INSTALL_RANGE: [(&str, &str, &str); 2] = [("cpu", "10m", "100m"), ("memory", "32Mi", "256Mi")];
 /// The unprivileged user of the distroless images.
 const USER: i64 = 65_532;
 /// Ten seconds until new connections go elsewhere, ten for etcd to stop, and a margin.
@@ -101,15 +101,16 @@ fn resources(section: &Kubernetes) -> ResourceRequirements {
     }
 }
 
-/// Those of etcd, since a ResourceQuota requires a value for each container, but at most [`INSTALL_AT_MOST`]: a pod
+/// Those of etcd, since a ResourceQuota requires a value for each container, but within [`INSTALL_RANGE`]: a pod
 /// reserves the larger amount of the two, and only etcd can be resized.
 fn install_resources(section: &Kubernetes) -> ResourceRequirements {
     let mut all = resources(section);
     for (name, Quantity(text)) in all.requests.iter_mut().chain(&mut all.limits).flatten() {
-        if let Some((_, most)) =
-            INSTALL_AT_MOST.iter().find(|(of, most)| of == name && amount(text) > amount(most))
-        {
-            (*most).clone_into(text);
+        let Some((_, least, most)) = INSTALL_RANGE.into_iter().find(|(of, ..)| of == name) else { continue };
+        if amount(text) > amount(most) {
+            most.clone_into(text);
+        } else if amount(text) < amount(least) {
+            least.clone_into(text);
         }
     }
     all

@@ -12,9 +12,9 @@ use quorate_core::id::{FederationKey, Slot};
 use quorate_link::clock::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::autoscaling::Autoscalers;
 use super::index::{Changes, Index};
 use super::refusals::Refusals;
-use crate::autoscaling::Autoscalers;
 use crate::names;
 
 /// Federations that are reconciled at the same time.

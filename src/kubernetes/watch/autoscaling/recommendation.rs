@@ -103,10 +103,11 @@ impl Policy {
 }
 
 impl Recommendation {
-    /// None unless the autoscaler updates the members of a federation, and has a recommendation.
+    /// None unless the autoscaler updates the members of a federation. Its policy holds also before it recommends anything.
     pub(super) fn of(autoscaler: &Value, gardener: bool) -> Option<Self> {
         let policy = Policy::of(&autoscaler["spec"], gardener)?;
-        let found = container(&autoscaler["status"]["recommendation"]["containerRecommendations"], ETCD)?;
+        let found = container(&autoscaler["status"]["recommendation"]["containerRecommendations"], ETCD)
+            .unwrap_or(&Value::Null);
         let ranges = policy.allowed.iter().filter_map(|(name, (least, most))| {
             let of = |field: &str| number(&found[field][name]).map(|number| number.max(*least).min(*most));
             let target = of("target")?;
@@ -145,12 +146,8 @@ impl Recommendation {
         let mut next = configured.clone();
         for (&name, &Range { lower, target, upper }) in &self.ranges {
             let limit = given(&configured.limits, name);
-            // A lower memory limit needs a restart.
-            let only_grows =
-                name == "memory" && limit.is_some() && self.policy.scales_limits && !self.policy.may_restart;
-            let stays = |now: &f64| {
-                !permitted || (*now >= lower && target < now * RAISE_FROM && (*now <= upper || only_grows))
-            };
+            let stays =
+                |now: &f64| !permitted || (*now >= lower && target < now * RAISE_FROM && *now <= upper);
             let mut wanted = request(name).filter(stays).unwrap_or(target);
             match limit {
                 Some(limit) if self.policy.scales_limits => {
@@ -208,7 +205,7 @@ mod tests {
             (&none, json!({"controlledResources": ["cpu"]}), Some(500), (100, 300)),
             (&upwards, json!({}), Some(100), (500, 1_500)),
             (&upwards, json!({}), Some(2_000), (2_000, 6_000)),
-            (&in_place, json!({}), Some(2_000), (2_000, 6_000)),
+            (&in_place, json!({}), Some(2_000), (500, 1_500)),
         ] {
             let found = Recommendation::of(&autoscaler(update, policy), false).unwrap();
             let next = found.resources(&memory(100, 300), current.map(|now| memory(now, 3 * now)).as_ref());
@@ -226,6 +223,7 @@ mod tests {
         let mut object = autoscaler(&json!({}), json!({}));
         object["spec"]["targetRef"] =
             json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": "Etcd", "name": "main"});
+        object["status"].take();
         assert!(counts(&object, true) && !counts(&object, false));
     }
 }
