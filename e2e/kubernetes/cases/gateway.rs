@@ -31,11 +31,11 @@ fn with_traefik(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measur
         let traefiks = try_join_all(clusters.iter().map(Traefik::start)).await?;
         let result = ten(clusters.clone(), traefiks).boxed_local().await;
         // A later `mesh install` would choose it.
-        try_join_all(clusters.iter().map(async |cluster| {
+        let deleted = try_join_all(clusters.iter().map(async |cluster| {
             cluster.kubectl(&["delete", "gateway", traefik::NAME, "-n", namespace()]).await
         }))
-        .await?;
-        result
+        .await;
+        result.and_then(|measured| deleted.map(|_| measured))
     }
     .boxed_local()
 }
@@ -63,10 +63,12 @@ async fn ten(clusters: Vec<Cluster>, mut traefiks: Vec<Traefik>) -> Result<Measu
     writes.none_failed_but_dropped().context("during the change of the mode")?;
     let changed = writes.done().await?;
 
+    // With the default heartbeat, 27 idle members take a whole processor.
+    let quiet = json!({"etcd": {"heartbeatMs": 500, "electionMs": 2500}});
     // On two processors, 27 pods at once do not always start within the deadline.
     for names in NAMES[1..].chunks(3) {
         let file: String =
-            names.iter().map(|name| mesh::federation(name, &clusters, &json!({})).to_string()).collect();
+            names.iter().map(|name| mesh::federation(name, &clusters, &quiet).to_string()).collect();
         try_join_all(clusters.iter().map(|cluster| cluster.apply(&file))).await?;
         for name in names {
             mesh::until_settled(&clusters, name, 3, SOON).await?;
@@ -94,13 +96,17 @@ async fn ten(clusters: Vec<Cluster>, mut traefiks: Vec<Traefik>) -> Result<Measu
             .await?;
         }
     }
-    mesh::delete_all(&clusters, &NAMES).await?;
+    eprintln!("each acknowledged key is there");
+    // Until its own end, a member looks up the names of its deleted peers many times a second.
+    for names in NAMES.chunks(2) {
+        mesh::delete_all(&clusters, names).await?;
+    }
     Ok(measured)
 }
 
-/// Kills a replica of a gateway and stops all members of another cluster. Every cluster still writes to every federation.
+/// Kills a replica of a gateway and stops each member of another cluster. Every cluster still writes to every federation.
 async fn fall_back(clusters: &[Cluster], traefiks: &mut [Traefik], writes: &Writes) -> Result<()> {
-    let (east, west) = (&clusters[0], &clusters[1]);
+    let west = &clusters[1];
     if let Some(traefik) = traefiks.get_mut(1) {
         traefik.kill_one(west).await?;
     } else {
@@ -113,19 +119,34 @@ async fn fall_back(clusters: &[Cluster], traefiks: &mut [Traefik], writes: &Writ
         west.kubectl(&["delete", "pod", &pod, "-n", SYSTEM, "--grace-period=1"]).await?;
     }
     writes.go_on().await?;
-    east.kubectl(&["scale", "statefulsets", "--all", "-n", namespace(), "--replicas=0"]).await?;
+    // Traefik does not slow the peers of a stopped member down (docs/how-to/network.md): the attempts of twenty peers
+    // overload two slow processors.
+    let at_once = if traefiks.is_empty() { NAMES.len() } else { std::thread::available_parallelism()?.get() };
+    for names in NAMES.chunks(at_once) {
+        without_members(clusters, names, writes).await?;
+    }
+    Ok(())
+}
+
+/// Every cluster writes to these federations while the first one has no member of them.
+async fn without_members(clusters: &[Cluster], names: &[&str], writes: &Writes) -> Result<()> {
+    let east = &clusters[0];
+    let sets: Vec<_> = names.iter().map(|name| format!("statefulset/{name}-east-0")).collect();
+    let mut scale = vec!["scale", "-n", namespace(), "--replicas=0"];
+    scale.extend(sets.iter().map(String::as_str));
+    east.kubectl(&scale).await?;
     until("the end of the members", SOON, async || {
-        Ok(east.names(namespace(), "pod", "").await?.is_empty().then_some(()))
+        Ok((east.names(namespace(), "pod", "").await?.len() == NAMES.len() - names.len()).then_some(()))
     })
     .await?;
     writes.go_on().await?;
-    for name in NAMES {
+    for name in names {
         for cluster in clusters {
             application::put(cluster, name, &cluster.name).await?;
         }
     }
     // On two processors, ten members and six agents that start at once miss the deadline for the agents.
-    for set in NAMES.map(|name| format!("statefulset/{name}-east-0")) {
+    for set in sets {
         east.kubectl(&["scale", &set, "-n", namespace(), "--replicas=1"]).await?;
         east.kubectl(&[
             "wait",
