@@ -15,6 +15,7 @@ mod gather;
 mod keys;
 mod moving;
 mod ownership;
+mod panics;
 pub mod reader;
 mod replicate;
 mod save;
@@ -52,13 +53,15 @@ impl<R: Runtime> Backups<R> {
     /// Runs until it is dropped with the federation's task.
     pub async fn run(self: Arc<Self>) {
         // A verification may take minutes, and does not depend on which site makes the backups.
-        future::join4(
-            self.follow_job(),
-            self.follow_keys(),
-            self.follow_stage(),
-            self.local_backups.maintain(),
-        )
-        .await;
+        let all = || {
+            future::join4(
+                self.follow_job(),
+                self.follow_keys(),
+                self.follow_stage(),
+                self.local_backups.maintain(),
+            )
+        };
+        panics::reported(&self.local_backups, all).await;
     }
 
     async fn follow_job(&self) {

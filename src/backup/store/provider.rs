@@ -26,6 +26,7 @@ pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<(Box<dyn
     let endpoints: &[&str] = match scheme {
         ObjectStoreScheme::AmazonS3 => &["aws_endpoint", "aws_endpoint_url", "aws_endpoint_url_s3"],
         ObjectStoreScheme::GoogleCloudStorage => &["google_base_url"],
+        ObjectStoreScheme::MicrosoftAzure => &["azure_storage_endpoint", "azure_endpoint"],
         _ => &[],
     };
     for (name, value) in options.iter().filter(|(name, _)| endpoints.contains(&name.as_str())) {
@@ -59,7 +60,9 @@ pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<(Box<dyn
 
 #[test]
 fn an_endpoint_that_is_no_url_is_refused_by_name() {
-    for (url, name) in [("s3://b", "AWS_ENDPOINT"), ("gs://b", "GOOGLE_BASE_URL")] {
+    for (url, name) in
+        [("s3://b", "AWS_ENDPOINT"), ("gs://b", "GOOGLE_BASE_URL"), ("az://b", "AZURE_STORAGE_ENDPOINT")]
+    {
         for value in ["127.0.0.1:9", "localhost:9", "https://s3.test\n", ""] {
             let opened = open(&url.parse().unwrap(), vec![(name.to_ascii_lowercase(), value.to_owned())]);
             assert!(opened.unwrap_err().to_string().contains(name), "{name}={value}");
