@@ -337,7 +337,7 @@ codes! {
         "wait: a backup is being made, and the condition BackupReady names what blocks it; or override I17 once";
     /// This etcd has no automatic backups; rule I17 does not apply.
     NoBackup, Some(Rule::I17), "there are no automatic backups",
-        "none needed while an etcd is adopted: backups start once its old members are removed; until then use quorate snapshot follow";
+        "for backups, remove spec.backup.localCopies: None; those of an adopted etcd start once its old members are removed, and until then use quorate snapshot follow";
     /// The last backup failed.
     BackupFailed, None, "the last backup failed at site {site}: {place}",
         "repair what the message names; the backup is retried, and earlier backups stay";
@@ -469,7 +469,7 @@ codes! {
         "set spec.version to the minor in between first";
     /// A single voter changes its minor only after a verified backup, and this etcd has no automatic backups.
     UpgradeOfSingleVoter, None, "member {member} at site {site} is the only voter, and does not change its minor without backups",
-        "turn on the backups of its agent, scale up to three voters first, or set spec.version back";
+        "remove spec.backup.localCopies: None, scale up to three voters first, or set spec.version back";
     /// A supervisor keeps running when quorate is upgraded. An older one cannot take a new version back, nor defragment.
     SupervisorOutdated, None, "the supervisor of member {member} at site {site} is too old for this",
         "while all voters are healthy, end its process `quorate member` or delete its pod, and the new one starts; one site at a time";

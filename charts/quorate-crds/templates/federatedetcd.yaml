@@ -121,8 +121,8 @@ spec:
                 type: boolean
               backup:
                 description: >-
-                  Intervals of backups, and an additional store. The clusters keep copies in any
-                  case.
+                  Intervals of backups, and an additional store. By default the clusters keep
+                  copies themselves.
                 nullable: true
                 properties:
                   changesIntervalSeconds:
@@ -183,7 +183,9 @@ spec:
                     nullable: true
                     type: integer
                   localCopies:
-                    description: Which backups the clusters keep.
+                    description: |-
+                      What the clusters keep. `Newest`: one full snapshot with its changes, while the store has the earlier ones.
+                      `None`: no backups are made. Absent: `All`, as far as there is room.
                     enum:
                     - All
                     - Newest
@@ -237,6 +239,8 @@ spec:
                   rule: >-
                     (!has(self.credentials) || has(self.store)) && (!has(self.previousCredentials)
                     || has(self.previousStore))
+                - message: "a store is supplied from a local copy; use localCopies: Newest"
+                  rule: "!has(self.store) || !has(self.localCopies) || self.localCopies != 'None'"
                 - message: previousStore is copied to store, which must be another one
                   rule: "!has(self.previousStore) || (has(self.store) && self.store != self.previousStore)"
               bootstrap:

@@ -106,7 +106,7 @@ pub struct FederatedEtcdSpec {
     /// section when no external member is left. `quorate adopt` writes it. Absent: a new etcd is bootstrapped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<AdoptSection>,
-    /// Intervals of backups, and an additional store. The clusters keep copies in any case.
+    /// Intervals of backups, and an additional store. By default the clusters keep copies themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules::intervals()), transform = rules::of_backup)]
     pub backup: Option<BackupSpec>,

@@ -95,6 +95,9 @@ pub(super) fn intervals() -> Value {
         "rule": "(!has(self.credentials) || has(self.store)) && (!has(self.previousCredentials) || has(self.previousStore))",
         "message": "credentials are for a store; name it too",
     }, {
+        "rule": "!has(self.store) || !has(self.localCopies) || self.localCopies != 'None'",
+        "message": "a store is supplied from a local copy; use localCopies: Newest",
+    }, {
         "rule": "!has(self.previousStore) || (has(self.store) && self.store != self.previousStore)",
         "message": "previousStore is copied to store, which must be another one",
     }])

@@ -52,7 +52,7 @@ pub struct Spec {
     /// An existing etcd cluster to adopt. Default: a new etcd cluster is bootstrapped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<AdoptSpec>,
-    /// An additional store for backups, and how often they run. The sites themselves keep copies in any case.
+    /// An additional store for backups, and how often they run. By default the sites keep copies themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSpec>,
     /// Restores the etcd cluster after a disaster. `quorate recover` writes this section.
@@ -333,8 +333,7 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int32"))]
     pub keep_changes_hours: Option<u32>,
-    /// What the clusters keep. `Newest`: one full snapshot with its changes, while the store has the earlier ones.
-    /// `None`: no backups are made. Absent: `All`, as far as there is room.
+    /// Which backups the clusters keep.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_copies: Option<LocalCopies>,
     /// Encrypts the backups in the clusters and in the store.
@@ -342,7 +341,8 @@ pub struct BackupSpec {
     pub encryption: Option<Box<EncryptionSpec>>,
 }
 
-/// Which backups the clusters keep.
+/// What the clusters keep. `Newest`: one full snapshot with its changes, while the store has the earlier ones.
+/// `None`: no backups are made. Absent: `All`, as far as there is room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum LocalCopies {
     /// Those within the retention.

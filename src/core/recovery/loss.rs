@@ -111,7 +111,7 @@ impl Loss {
         if mode == RestoreMode::Snapshot && saved.is_none() {
             return refused(
                 format!("no reachable site holds a backup of {name}"),
-                "start the agent of a site that does, or name the bucket in spec.backup.store",
+                "start the agent of a site that does, or name the bucket in spec.backup.store; if no backups were made, --from nothing starts it empty",
             );
         }
         let seen =
