@@ -466,13 +466,14 @@ impl MemberObjects {
         }
         let same = running.as_ref() == Some(&image);
         if described.valid() || !same {
-            let applied = self.apply(federation, &objects::member_set(&owner, &made, slot, &image)).await;
+            let applied =
+                Box::pin(self.apply_set(federation, objects::member_set(&owner, &made, slot, &image))).await;
             match applied {
                 // Invalid pod settings or a failing webhook must not keep a member from restarting as before.
                 Err(error) if same && version.is_some() => {
                     tracing::warn!(%federation, %slot, %error, "cannot update the StatefulSet; its old template stays");
                 }
-                applied => drop(applied?),
+                applied => applied?,
             }
             self.grow(federation, &slot_name, &section.storage.size).await?;
         }

@@ -420,6 +420,10 @@ and nothing that the agent does not use: `make test-rbac` compares both with the
 - apiGroups: [""]
   resources: [pods/resize]
   verbs: [patch]
+- apiGroups: [""]
+  resources: [limitranges]
+  # One of them might refuse the small amounts of a member's init container.
+  verbs: [list]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [list, watch, create, patch, delete]

@@ -260,6 +260,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]
+  - apiGroups: [""]
+    resources: [limitranges]
+    # One of them might refuse the small amounts of a member's init container.
+    verbs: [list]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]
@@ -336,6 +340,10 @@ rules:
   - apiGroups: [""]
     resources: [pods/resize]
     verbs: [patch]
+  - apiGroups: [""]
+    resources: [limitranges]
+    # One of them might refuse the small amounts of a member's init container.
+    verbs: [list]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch, create, patch, delete]

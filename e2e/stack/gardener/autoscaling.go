@@ -43,6 +43,20 @@ func (s *shoot) deployLimited(ctx context.Context) error {
 	return steps(ctx, s.patch(object, limited), s.main.Wait)
 }
 
+// limitRange: members start where a container must request more than the init container otherwise would.
+func (s *shoot) limitRange(ctx context.Context) error {
+	s = s.sibling()
+	if err := s.begin(ctx, true); err != nil {
+		return err
+	}
+	limits := &corev1.LimitRange{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "least"}}
+	limits.Spec.Limits = []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, Min: corev1.ResourceList{"memory": resource.MustParse("400M")}}}
+	if err := errors.Join(s.client.Create(ctx, limits), s.deployLimited(ctx)); err != nil {
+		return err
+	}
+	return steps(ctx, s.main.Destroy, s.end)
+}
+
 // controlled asks the autoscaler's own selection whether it would update the members.
 func (s *shoot) controlled(wanted bool) step {
 	return func(ctx context.Context) error {
@@ -115,8 +129,14 @@ func (s *shoot) growInPlace(ctx context.Context) error {
 // restartAgents: the next agent changes each StatefulSet only for the next recommendation.
 func (s *shoot) restartAgents(ctx context.Context) error {
 	before, after := &appsv1.StatefulSetList{}, &appsv1.StatefulSetList{}
+	gone := func() error {
+		pods := &corev1.PodList{}
+		err := s.client.List(ctx, pods, client.InNamespace(agents))
+		old := slices.ContainsFunc(pods.Items, func(pod corev1.Pod) bool { return pod.DeletionTimestamp != nil })
+		return errors.Join(err, expect(!old, "one of them runs"))
+	}
 	err := errors.Join(s.client.List(ctx, before, client.InNamespace(s.namespace)),
-		s.client.DeleteAllOf(ctx, &corev1.Pod{}, client.InNamespace(agents)),
+		s.client.DeleteAllOf(ctx, &corev1.Pod{}, client.InNamespace(agents)), until(ctx, "the end of the agents", gone),
 		s.underLoad(ctx, s.inPlace("900M", "900M")), s.client.List(ctx, after, client.InNamespace(s.namespace)))
 	once := func(old, next appsv1.StatefulSet) bool { return next.Generation <= old.Generation+1 }
 	return errors.Join(err, expect(slices.EqualFunc(before.Items, after.Items, once), "the members were resized twice"))

@@ -95,6 +95,7 @@ var suites = map[string]suite{
 		{"restart_agents", (*shoot).restartAgents},
 		{"with_restarts", (*shoot).shrinkWithRestarts},
 		{"destroy", func(s *shoot, ctx context.Context) error { return steps(ctx, s.main.Destroy, s.end) }},
+		{"limit_range", (*shoot).limitRange},
 	}},
 	"druid": {run: (*shoot).inTurn, druid: true, cases: slices.Concat(life, []test{{"policies", (*shoot).policies}}, end)},
 	// What the rows are tried with.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Pod, PodSpec, ResourceRequirements};
+use k8s_openapi::api::core::v1::{LimitRange, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
-use kube::api::{Patch, PatchParams};
+use kube::api::{ListParams, Patch, PatchParams};
 use quorate_agent::fault::Fault;
 use quorate_api::workload::Resources;
 use quorate_core::federation::quantity::amount;
@@ -16,6 +16,25 @@ use serde_json::json;
 use super::MemberObjects;
 use crate::client::refusal;
 use crate::{names, objects};
+
+/// From what the init container needs to the default requests of a member.
+const INIT_RANGE: [(&str, &str, &str); 2] = [("cpu", "10m", "100m"), ("memory", "32Mi", "256Mi")];
+
+/// The set with the amounts of its init container within [`INIT_RANGE`].
+fn with_small_init(mut set: StatefulSet) -> StatefulSet {
+    let pod = set.spec.as_mut().and_then(|spec| spec.template.spec.as_mut());
+    let init = pod.and_then(|pod| pod.init_containers.as_mut()?.first_mut()?.resources.as_mut());
+    let Some(all) = init else { return set };
+    for (name, Quantity(text)) in all.requests.iter_mut().chain(&mut all.limits).flatten() {
+        let Some((_, least, most)) = INIT_RANGE.into_iter().find(|(of, ..)| of == name) else { continue };
+        if amount(text) > amount(most) {
+            most.clone_into(text);
+        } else if amount(text) < amount(least) {
+            least.clone_into(text);
+        }
+    }
+    set
+}
 
 fn of_etcd(pod: Option<&PodSpec>) -> ResourceRequirements {
     let etcd =
@@ -58,6 +77,17 @@ fn shrinks(now: &ResourceRequirements, wanted: &Resources) -> bool {
 }
 
 impl MemberObjects {
+    /// Applies a set with a small init container: a pod reserves the larger amount of its two containers, and only etcd
+    /// can be resized. Beside a LimitRange it keeps the amounts of etcd, which the operator has chosen to fit.
+    pub(super) async fn apply_set(&self, federation: &FederationKey, set: StatefulSet) -> Result<(), Fault> {
+        let small = with_small_init(set.clone());
+        let admitted = small == set || {
+            let ranges = self.api::<LimitRange>(federation).list(&ListParams::default().limit(1)).await;
+            ranges.is_ok_and(|ranges| ranges.items.is_empty())
+        };
+        self.apply(federation, if admitted { &small } else { &set }).await.map(drop)
+    }
+
     /// Resizes the pod of a slot in place, or marks it for a planned restart. To be called before its StatefulSet
     /// becomes `next`: the template tells what was asked for, whatever an autoscaler has made of the pod. Returns the
     /// resources for the template.
@@ -113,6 +143,21 @@ impl MemberObjects {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_init_container_gets_neither_large_nor_tiny_amounts() {
+        let set = |resources| {
+            let pod =
+                json!({"containers": [], "initContainers": [{"name": "quorate", "resources": resources}]});
+            serde_json::from_value(json!({"spec": {"template": {"spec": pod}}})).unwrap()
+        };
+        assert_eq!(
+            with_small_init(set(
+                json!({"requests": {"cpu": "1m", "memory": "64Mi"}, "limits": {"memory": "2G"}})
+            )),
+            set(json!({"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "256Mi"}}))
+        );
+    }
 
     #[test]
     fn only_another_amount_is_a_change_and_only_a_lower_memory_limit_a_restart() {

@@ -19,7 +19,6 @@ use quorate_api::config::{Kubernetes, PullPolicy, Storage};
 use quorate_api::native::Native;
 use quorate_api::workload::Pods;
 use quorate_core::federation::layout::default_zone;
-use quorate_core::federation::quantity::amount;
 use quorate_core::id::{ObjectName, Slot};
 use quorate_core::restart::token::{BEGIN_MS, TOKEN_MS};
 
@@ -31,8 +30,6 @@ use crate::names;
 pub(crate) const ETCD: &str = "etcd";
 /// The init container that installs the supervisor.
 const INSTALL: &str = "quorate";
-/// From what the init container needs to the default requests of a member.
-const INSTALL_RANGE: [(&str, &str, &str); 2] = [("cpu", "10m", "100m"), ("memory", "32Mi", "256Mi")];
 /// The unprivileged user of the distroless images.
 const USER: i64 = 65_532;
 /// Ten seconds until new connections go elsewhere, ten for etcd to stop, and a margin.
@@ -101,21 +98,6 @@ fn resources(section: &Kubernetes) -> ResourceRequirements {
     }
 }
 
-/// Those of etcd, since a ResourceQuota requires a value for each container, but within [`INSTALL_RANGE`]: a pod
-/// reserves the larger amount of the two, and only etcd can be resized.
-fn install_resources(section: &Kubernetes) -> ResourceRequirements {
-    let mut all = resources(section);
-    for (name, Quantity(text)) in all.requests.iter_mut().chain(&mut all.limits).flatten() {
-        let Some((_, least, most)) = INSTALL_RANGE.into_iter().find(|(of, ..)| of == name) else { continue };
-        if amount(text) > amount(most) {
-            most.clone_into(text);
-        } else if amount(text) < amount(least) {
-            least.clone_into(text);
-        }
-    }
-    all
-}
-
 /// Installs the supervisor next to etcd, so that the official etcd image is used unmodified.
 fn install_container(section: &Kubernetes) -> Container {
     Container {
@@ -123,7 +105,8 @@ fn install_container(section: &Kubernetes) -> Container {
         image: Some(section.image.clone()),
         image_pull_policy: Some(policy(section.pull_policy)),
         args: Some(vec!["install".to_owned(), paths::PROGRAM.to_owned()]),
-        resources: Some(install_resources(section)),
+        // A ResourceQuota requires a value for each container.
+        resources: Some(resources(section)),
         volume_mounts: Some(vec![mount(volume::PROGRAM, paths::PROGRAM_FOLDER, false)]),
         security_context: Some(restricted()),
         ..Container::default()

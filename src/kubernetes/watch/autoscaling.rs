@@ -5,6 +5,7 @@ mod recommendation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams};
@@ -19,6 +20,21 @@ use crate::client::dynamic_apis;
 use crate::watch::index::{Changes, PAGE};
 use crate::watch::{Namespaces, events_of};
 use recommendation::Recommendation;
+
+/// Delay after a list that has failed for a passing reason.
+const LIST_RETRY: Duration = Duration::from_secs(5);
+
+/// Asks until the API server tells whether the kind exists and may be read.
+async fn can_be_listed(api: &Api<DynamicObject>) -> bool {
+    loop {
+        match api.list(&ListParams::default().limit(1)).await {
+            Ok(_) => return true,
+            Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => return false,
+            Err(error) => tracing::warn!(%error, "cannot list the autoscalers; members keep their resources"),
+        }
+        tokio::time::sleep(LIST_RETRY).await;
+    }
+}
 
 /// What decides the resources of a federation's members.
 #[derive(Debug, Clone, PartialEq)]
@@ -99,8 +115,7 @@ impl Autoscalers {
         };
         let mut named = BTreeSet::new();
         // Without the CRD or the permission the spec decides. The watch logs the cause.
-        let first = api.list(&ListParams::default().limit(1)).await;
-        if matches!(first, Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404)) {
+        if !can_be_listed(&api).await {
             listed(&named);
         }
         let key = |object: &DynamicObject| (object.namespace().unwrap_or_default(), object.name_any());
