@@ -85,8 +85,9 @@ async fn ten(clusters: Vec<Cluster>, mut traefiks: Vec<Traefik>) -> Result<Measu
     .await?;
 
     let writes = Writes::start(&clusters, MAIN).await?;
-    mesh::without_agents(&clusters, fall_back(&clusters, &mut traefiks, &writes).boxed_local()).await?;
-    let measured = writes.kept().await?;
+    let mut measured = Measured::default();
+    let work = async { fall_back(&clusters, &mut traefiks, writes).await.map(|result| measured = result) };
+    mesh::without_agents(&clusters, work.boxed_local()).await?;
     changed.kept().await?;
     for name in NAMES {
         for (reader, writer) in clusters.iter().zip(clusters.iter().cycle().skip(1)) {
@@ -105,7 +106,7 @@ async fn ten(clusters: Vec<Cluster>, mut traefiks: Vec<Traefik>) -> Result<Measu
 }
 
 /// Kills a replica of a gateway and stops each member of another cluster. Every cluster still writes to every federation.
-async fn fall_back(clusters: &[Cluster], traefiks: &mut [Traefik], writes: &Writes) -> Result<()> {
+async fn fall_back(clusters: &[Cluster], traefiks: &mut [Traefik], writes: Writes) -> Result<Measured> {
     let west = &clusters[1];
     if let Some(traefik) = traefiks.get_mut(1) {
         traefik.kill_one(west).await?;
@@ -119,17 +120,24 @@ async fn fall_back(clusters: &[Cluster], traefiks: &mut [Traefik], writes: &Writ
         west.kubectl(&["delete", "pod", &pod, "-n", SYSTEM, "--grace-period=1"]).await?;
     }
     writes.go_on().await?;
-    // Traefik does not slow the peers of a stopped member down (docs/how-to/network.md): the attempts of twenty peers
+    without_members(clusters, &[MAIN], writes.go_on()).await?;
+    // The writers take half a processor, which the agents need for their start.
+    let measured = writes.kept().await?;
+    // Traefik does not slow the peers of a stopped member down (docs/how-to/network.md): the attempts of all peers
     // overload two slow processors.
     let at_once = if traefiks.is_empty() { NAMES.len() } else { std::thread::available_parallelism()?.get() };
-    for names in NAMES.chunks(at_once) {
-        without_members(clusters, names, writes).await?;
+    for names in NAMES[1..].chunks(at_once) {
+        without_members(clusters, names, async { Ok(()) }).await?;
     }
-    Ok(())
+    Ok(measured)
 }
 
 /// Every cluster writes to these federations while the first one has no member of them.
-async fn without_members(clusters: &[Cluster], names: &[&str], writes: &Writes) -> Result<()> {
+async fn without_members(
+    clusters: &[Cluster],
+    names: &[&str],
+    meanwhile: impl Future<Output = Result<()>>,
+) -> Result<()> {
     let east = &clusters[0];
     let sets: Vec<_> = names.iter().map(|name| format!("statefulset/{name}-east-0")).collect();
     let mut scale = vec!["scale", "-n", namespace(), "--replicas=0"];
@@ -139,7 +147,7 @@ async fn without_members(clusters: &[Cluster], names: &[&str], writes: &Writes) 
         Ok((east.names(namespace(), "pod", "").await?.len() == NAMES.len() - names.len()).then_some(()))
     })
     .await?;
-    writes.go_on().await?;
+    meanwhile.await?;
     for name in names {
         for cluster in clusters {
             application::put(cluster, name, &cluster.name).await?;
