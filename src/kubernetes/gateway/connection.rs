@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
+use quorate_link::transport::dial::CONNECT_TIMEOUT;
 use rustix::net::sockopt;
 use rustix::pipe::{self, PipeFlags, SpliceFlags};
 use rustls::server::Acceptor;
@@ -19,6 +20,9 @@ const MAX_HELLO: usize = 16 << 10;
 const PIPE_SIZE: usize = 256 << 10;
 /// The interval of TCP keepalives, which end the connections of a lost node.
 const KEEPALIVE: Duration = Duration::from_secs(15);
+/// How long a peer of a stopped member waits for the end of its connection. etcd has no backoff of its own, and
+/// begins a TLS handshake at each attempt because the gateway has accepted the connection.
+const PEER_BACKOFF: Duration = Duration::from_secs(2);
 
 thread_local! {
     /// Nearly all of many thousand connections are idle at any moment, so they share an empty pipe.
@@ -63,6 +67,20 @@ pub(super) async fn hello(client: &mut TcpStream) -> io::Result<(Hello, Vec<u8>)
         }
     }
     Err(io::Error::other("the ClientHello is too long"))
+}
+
+/// Connects to a backend. A peer never learns of a failure that is over: etcd would take the member for disconnected
+/// although its streams work by then, and refuse changes of membership until one of them connects again.
+pub(super) async fn connect(backend: &str, hello: &Hello) -> io::Result<TcpStream> {
+    let attempt = || async { tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(backend)).await? };
+    match attempt().await {
+        // gRPC clients have their own backoff, and may have another address to try.
+        Err(_) if !hello.http2 => {
+            tokio::time::sleep(PEER_BACKOFF).await;
+            attempt().await
+        }
+        result => result,
+    }
 }
 
 /// Sends the `first` bytes of the client, and then copies in both directions until the backend ends the connection.
@@ -118,6 +136,20 @@ mod tests {
         let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         near.set_nodelay(true).unwrap();
         (near, listener.accept().await.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn a_peer_reaches_a_member_that_starts_while_it_waits() {
+        let member = tokio::net::TcpSocket::new_v4().unwrap();
+        member.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = member.local_addr().unwrap().to_string();
+        let [peer, client] = [false, true].map(|http2| Hello { name: String::new(), http2 });
+        let start = async {
+            connect(&address, &client).await.unwrap_err();
+            member.listen(1).unwrap()
+        };
+        let (connected, _listener) = tokio::join!(biased; connect(&address, &peer), start);
+        connected.unwrap();
     }
 
     #[tokio::test]

@@ -37,10 +37,6 @@ const MAX_PENDING: usize = 1_024;
 /// How long connections are still accepted after the signal to stop, until load balancers send them elsewhere.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// How long a peer of a stopped member waits for the end of its connection. etcd has no backoff of its own, and
-/// begins a TLS handshake at each attempt because the gateway has accepted the connection.
-const PEER_BACKOFF: Duration = Duration::from_secs(2);
-
 /// The settings of a gateway.
 #[derive(Debug)]
 pub struct Options {
@@ -185,18 +181,9 @@ impl Gateway {
         let backend = backend.ok_or_else(|| {
             io::Error::other(format!("{name:?} is neither the agent nor a member of this site"))
         })?;
-        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&backend))
-            .await
-            .unwrap_or_else(|late| Err(late.into()))
-        {
+        match connection::connect(&backend, &hello).await {
             Ok(backend) => Ok((backend, first)),
-            Err(error) => {
-                // gRPC clients have their own backoff, and may have another address to try.
-                if !hello.http2 {
-                    tokio::time::sleep(PEER_BACKOFF).await;
-                }
-                Err(io::Error::other(format!("{name} does not answer at {backend}: {error}")))
-            }
+            Err(error) => Err(io::Error::other(format!("{name} does not answer at {backend}: {error}"))),
         }
     }
 }
