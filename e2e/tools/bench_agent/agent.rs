@@ -21,17 +21,20 @@ pub(crate) struct Agent {
     pid: u32,
 }
 
-/// The configuration that the chart renders for three clusters with one flat network.
-fn config() -> String {
+/// The configuration that the chart renders for three clusters with one flat network, or for a seed.
+fn config(seed: bool) -> String {
     let peer = |site: usize| format!("{{site: {}, endpoint: \"{}\"}}", SITES[site], site::agent(site));
+    let (peers, more) = if seed {
+        (String::new(), "  gardener: {namespaceLabel: \"\"}\n  verticalAutoscaling: true\n")
+    } else {
+        (format!("{}, {}", peer(1), peer(2)), "")
+    };
     format!(
-        "site: {}\ntrustDomain: {TRUST_DOMAIN}\nmesh: {MESH}\nlogLevel: info\npeers: [{}, {}]\npeerCIDRs: [10.0.0.0/8]\n\
+        "site: {}\ntrustDomain: {TRUST_DOMAIN}\nmesh: {MESH}\nlogLevel: info\npeers: [{peers}]\npeerCIDRs: [10.0.0.0/8]\n\
          kubernetes:\n  namespace: {SYSTEM}\n  service: quorate\n  image: quorate:bench\n  \
          etcdImages: {{\"3.6\": \"etcd:3.6\"}}\n  exposure: {{mode: PodNetwork}}\n  nodes: true\n  \
-         resources: {{requests: {{cpu: 100m, memory: 256Mi}}}}\n",
+         resources: {{requests: {{cpu: 100m, memory: 256Mi}}}}\n{more}",
         SITES[0],
-        peer(1),
-        peer(2)
     )
 }
 
@@ -40,7 +43,7 @@ impl Agent {
     pub(crate) fn start(options: &Options) -> Result<Self> {
         let Options { folder, quorate, kubeconfig, .. } = options;
         let file = folder.join("quorate.yaml");
-        fs::write(&file, config())?;
+        fs::write(&file, config(options.shoots.is_some()))?;
         let log = File::create(folder.join("agent.log"))?;
         let address = site::agent(0).ip().to_string();
         let child = Command::new(quorate)

@@ -9,7 +9,7 @@ use http_body_util::Full;
 use http_body_util::combinators::BoxBody;
 use prost::Message;
 
-use crate::fleet::{DB_SIZE, INDEX, REVISION, TERM, VERSION, host};
+use crate::fleet::{DB_SIZE, INDEX, REVISION, TERM, VERSION};
 use crate::member::MemberRef;
 use crate::supervisor::HASH;
 
@@ -114,7 +114,7 @@ pub(crate) fn answer(place: &MemberRef, path: &str) -> Response<BoxBody<Bytes, I
                 id: m.id.0,
                 name: names.get(&m.id).cloned().unwrap_or_default(),
                 peer_urls: vec![m.peer_url.to_string()],
-                client_urls: vec![format!("https://{}:2379", host(&m.name))],
+                client_urls: vec![format!("https://{}:2379", m.host)],
             };
             Some(message(&List { header, members: federation.members.iter().map(listed).collect() }))
         }

@@ -1,6 +1,7 @@
 //! The Kubernetes cluster of the measured agent: a real API server without kubelets. Creates the objects that an
 //! earlier run of the agent would have left, and the pods that a kubelet would run.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -11,9 +12,11 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
 use quorate_api::document::format;
 use quorate_link::durable;
+use quorate_link::pki::SitePki;
 use serde_json::{Value, json};
 
-use crate::fleet::{Federation, NAMESPACE, SITES, pod_address};
+use crate::fleet::{Federation, pod_address};
+use crate::{Options, seed};
 
 /// The namespace of the agent.
 pub(crate) const SYSTEM: &str = "quorate-system";
@@ -35,22 +38,32 @@ pub(crate) fn objects(
 }
 
 const SERVICE: (&str, &str, &str) = ("", "v1", "Service");
-const SECRET: (&str, &str, &str) = ("", "v1", "Secret");
+pub(crate) const SECRET: (&str, &str, &str) = ("", "v1", "Secret");
 const POD: (&str, &str, &str) = ("", "v1", "Pod");
 const SET: (&str, &str, &str) = ("apps", "v1", "StatefulSet");
 /// See `quorate_api::crd`.
 pub(crate) const FEDERATION: (&str, &str, &str) = ("quorate.dev", "v1alpha1", "FederatedEtcd");
 
-async fn create(api: &Api<DynamicObject>, object: Value) -> Result<()> {
+pub(crate) async fn create(api: &Api<DynamicObject>, object: Value) -> Result<DynamicObject> {
     let object: DynamicObject = serde_json::from_value(object)?;
     let name = object.name_any();
-    api.create(&PostParams::default(), &object).await.map(drop).with_context(|| name)
+    api.create(&PostParams::default(), &object).await.with_context(|| name)
 }
 
 /// Creates everything that exists before the measured agent starts.
-pub(crate) async fn furnish(client: &Client, fleet: &[Federation]) -> Result<()> {
-    for name in [SYSTEM, NAMESPACE] {
-        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+pub(crate) async fn furnish(
+    client: &Client,
+    fleet: &[Federation],
+    pki: &SitePki,
+    options: &Options,
+) -> Result<()> {
+    if options.shoots.is_some() {
+        seed::define(client).await?;
+    }
+    for name in fleet.iter().map(Federation::namespace).chain([SYSTEM]).collect::<BTreeSet<_>>() {
+        let labels = options.shoots.map(|_| json!({"gardener.cloud/role": "shoot"}));
+        let namespace =
+            json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}});
         create(&objects(client, ("", "v1", "Namespace"), None), namespace).await?;
     }
     let node = json!({
@@ -58,13 +71,21 @@ pub(crate) async fn furnish(client: &Client, fleet: &[Federation]) -> Result<()>
         "status": {"conditions": [{"type": "Ready", "status": "True"}]},
     });
     create(&objects(client, ("", "v1", "Node"), None), node).await?;
-    let all = fleet.iter().map(|federation| leave(client, federation));
+    let all = fleet.iter().map(async |federation| {
+        let mut object = federation.object.clone();
+        if options.shoots.is_some() {
+            object["metadata"]["ownerReferences"] =
+                json!([seed::deploy(client, federation, pki, &options.folder).await?]);
+        }
+        create(&objects(client, FEDERATION, Some(federation.namespace())), object).await?;
+        leave(client, federation).await
+    });
     stream::iter(all).buffer_unordered(WIDE).try_for_each(|()| async { Ok(()) }).await
 }
 
-/// Creates a federation with its record and the Services of its members, as an earlier run would have left them.
+/// Creates the record of a federation and the Services of its members, as an earlier run would have left them.
 async fn leave(client: &Client, federation: &Federation) -> Result<()> {
-    let name = &federation.manifest.key.name;
+    let (namespace, name) = (federation.namespace(), &federation.manifest.key.name);
     let labels = |more: Value| {
         let mut labels = json!({
             "app.kubernetes.io/name": "etcd", "app.kubernetes.io/instance": name, "app.kubernetes.io/part-of": "quorate",
@@ -75,34 +96,29 @@ async fn leave(client: &Client, federation: &Federation) -> Result<()> {
         }
         labels
     };
-    let declared = json!({
-        "apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd", "metadata": {"name": name, "namespace": NAMESPACE},
-        "spec": {"clusters": SITES.map(|site| json!({"name": site}))},
-    });
-    create(&objects(client, FEDERATION, Some(NAMESPACE)), declared).await?;
     let record = durable::encode(Path::new("record.json"), format::RECORD, &federation.record(0))?;
     let record = json!({
         "apiVersion": "v1", "kind": "Secret",
         "metadata": {
-            "name": format!("{name}-quorate-record"), "namespace": NAMESPACE,
+            "name": format!("{name}-quorate-record"), "namespace": namespace,
             "labels": labels(json!({"quorate.dev/kind": "record"})),
         },
         "data": {"record.json": ByteString(record)},
     });
-    create(&objects(client, SECRET, Some(NAMESPACE)), record).await?;
+    create(&objects(client, SECRET, Some(namespace)), record).await?;
     let ports = |ports: &[(&str, u16)]| -> Value {
         let port = |(name, port): &(&str, u16)| json!({"name": name, "port": port, "targetPort": port});
         ports.iter().map(port).collect()
     };
-    let services = objects(client, SERVICE, Some(NAMESPACE));
-    for (site, member) in federation.members.iter().enumerate() {
+    let services = objects(client, SERVICE, Some(namespace));
+    for member in &federation.members {
         let more = json!({"quorate.dev/member": member.name, "app.kubernetes.io/component": "member"});
         let mut service = json!({
             "apiVersion": "v1", "kind": "Service",
-            "metadata": {"name": member.name, "namespace": NAMESPACE, "labels": labels(more)},
+            "metadata": {"name": member.name, "namespace": namespace, "labels": labels(more)},
             "spec": {"clusterIP": member.address, "ports": ports(&[("peer", 2380)])},
         });
-        if site == 0 {
+        if member.site == 0 {
             let own = [("member", 8444), ("http", 8080), ("client", 2379), ("peer", 2380), ("metrics", 2381)];
             service["metadata"]["annotations"] = json!({"quorate.dev/zone": member.slot.zone});
             service["spec"]["selector"] = json!({"quorate.dev/member": member.name});
@@ -113,7 +129,7 @@ async fn leave(client: &Client, federation: &Federation) -> Result<()> {
     let clients = json!({
         "apiVersion": "v1", "kind": "Service",
         "metadata": {
-            "name": format!("{name}-client"), "namespace": NAMESPACE,
+            "name": format!("{name}-client"), "namespace": namespace,
             "labels": labels(json!({"app.kubernetes.io/component": "client"})),
         },
         "spec": {
@@ -122,18 +138,19 @@ async fn leave(client: &Client, federation: &Federation) -> Result<()> {
             "ports": ports(&[("client", 2379)]),
         },
     });
-    create(&services, clients).await
+    create(&services, clients).await.map(drop)
 }
 
 /// Creates a running pod for each StatefulSet, until dropped.
-pub(crate) async fn run_pods(client: Client) -> Result<()> {
-    let sets = watcher(objects(&client, SET, Some(NAMESPACE)), watcher::Config::default());
-    let pods = objects(&client, POD, Some(NAMESPACE));
+pub(crate) async fn run_pods(client: Client, fleet: &[Federation]) -> Result<()> {
+    let sets = watcher(objects(&client, SET, None), watcher::Config::default());
     let sets = sets.default_backoff().applied_objects();
-    sets.map_err(anyhow::Error::from).try_for_each_concurrent(WIDE, |set| run_pod(&pods, set)).await
+    sets.map_err(anyhow::Error::from).try_for_each_concurrent(WIDE, |set| run_pod(&client, fleet, set)).await
 }
 
-async fn run_pod(pods: &Api<DynamicObject>, set: DynamicObject) -> Result<()> {
+async fn run_pod(client: &Client, fleet: &[Federation], set: DynamicObject) -> Result<()> {
+    let namespace = set.namespace().unwrap_or_default();
+    let pods = &objects(client, POD, Some(&namespace));
     let name = format!("{}-0", set.name_any());
     if pods.get_metadata_opt(&name).await?.is_some() {
         return Ok(());
@@ -147,10 +164,16 @@ async fn run_pod(pods: &Api<DynamicObject>, set: DynamicObject) -> Result<()> {
     let mut metadata = template["metadata"].clone();
     metadata["name"] = json!(name);
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-    create(pods, pod).await?;
-    let number = set.name_any().get(1..5).and_then(|digits| digits.parse().ok()).unwrap_or(0);
+    match pods.create(&PostParams::default(), &serde_json::from_value(pod)?).await {
+        // For another event of the same set.
+        Err(kube::Error::Api(status)) if status.code == 409 => return Ok(()),
+        created => drop(created?),
+    }
+    let host = format!("{}.{namespace}.svc", set.name_any());
+    let member = fleet.iter().flat_map(|federation| &federation.members).find(|member| member.host == host);
+    let (number, index) = member.and_then(|member| crate::fleet::at(member.address)).context(host)?;
     let ready = ["Initialized", "Ready", "ContainersReady", "PodScheduled"];
-    let ip = pod_address(number, 0).ip();
+    let ip = pod_address(number, index).ip();
     let status = json!({"status": {
         "phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "hostIP": "10.97.1.1",
         "conditions": ready.map(|kind| json!({"type": kind, "status": "True"})),

@@ -1,4 +1,5 @@
-//! The federations: three voters each, one at every site, bootstrapped long ago, with their records and reports.
+//! The federations: three voters each, one at every site or all in one seed, bootstrapped long ago, with their records
+//! and reports.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -7,7 +8,6 @@ use anyhow::{Context as _, Result};
 use quorate_api::manifest;
 use quorate_core::ballot::Ballot;
 use quorate_core::federation::change::Change::Promote;
-use quorate_core::federation::layout::default_zone;
 use quorate_core::federation::member::{
     EtcdOptions, Incarnation, IncarnationState, Mark, MemberReport, Process, VolumeUse,
 };
@@ -25,12 +25,13 @@ use quorate_core::intent::{
 };
 use quorate_core::node;
 use quorate_core::timing::Timing;
+use serde_json::{Value, json};
 use tokio::sync::watch;
+
+use crate::seed;
 
 /// The sites. The measured agent is at the first one.
 pub(crate) const SITES: [&str; 3] = ["east", "north", "west"];
-/// The namespace of all federations.
-pub(crate) const NAMESPACE: &str = "etcd";
 /// The version that etcd reports.
 pub(crate) const VERSION: &str = "3.6.16";
 pub(crate) const TERM: Term = Term(2);
@@ -46,10 +47,12 @@ const FIRST_ROW: usize = 16;
 /// One federation.
 #[derive(Debug)]
 pub(crate) struct Federation {
+    /// The `FederatedEtcd`.
+    pub(crate) object: Value,
     pub(crate) manifest: manifest::Manifest,
     pub(crate) uid: Uid,
     pub(crate) cluster: ClusterId,
-    /// One for each of [`SITES`].
+    /// Three, in the order of [`SITES`].
     pub(crate) members: Vec<Member>,
     /// The index of the leader.
     pub(crate) leader: usize,
@@ -62,6 +65,10 @@ pub(crate) struct Federation {
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) slot: Slot,
+    /// The index of its site.
+    pub(crate) site: usize,
+    /// The host of its peer URL.
+    pub(crate) host: String,
     /// The name of its slot, of its Service and of its StatefulSet.
     pub(crate) name: String,
     pub(crate) id: MemberId,
@@ -73,45 +80,53 @@ pub(crate) struct Member {
     pub(crate) runs: watch::Sender<bool>,
 }
 
-/// The host of a member's peer URL.
-pub(crate) fn host(name: &str) -> String {
-    format!("{name}.{NAMESPACE}.svc")
-}
-
-/// The number of the federation and the site of the member with this address.
+/// The number of the federation and the index of the member with this address.
 pub(crate) fn at(address: Ipv4Addr) -> Option<(usize, usize)> {
     let [_, _, row, place] = address.octets().map(usize::from);
     let row = row.checked_sub(FIRST_ROW)?;
     Some(((row % SITE_STEP) * ROW + place.checked_sub(1)?, row / SITE_STEP))
 }
 
-fn address(number: usize, site: usize) -> Result<Ipv4Addr> {
-    let row = u8::try_from(FIRST_ROW + site * SITE_STEP + number / ROW)?;
+fn address(number: usize, index: usize) -> Result<Ipv4Addr> {
+    let row = u8::try_from(FIRST_ROW + index * SITE_STEP + number / ROW)?;
     Ok(Ipv4Addr::new(10, 96, row, u8::try_from(number % ROW + 1)?))
 }
 
 impl Federation {
-    /// The federation with this number.
-    pub(crate) fn new(number: usize) -> Result<Self> {
-        let name = format!("f{number:04}");
-        let clusters = SITES.map(|site| format!("{{name: {site}}}")).join(", ");
-        let text = format!(
-            "apiVersion: quorate.dev/v1alpha1\nkind: FederatedEtcd\nmetadata: {{name: {name}, namespace: {NAMESPACE}}}\n\
-             spec: {{clusters: [{clusters}]}}\n"
-        );
-        let manifest = manifest::parse(&text)?.pop().context("one document gives one manifest")?;
+    /// The federation with this number, over all sites.
+    pub(crate) fn spread(number: usize) -> Result<Self> {
+        let spec = json!({"clusters": SITES.map(|site| json!({"name": site}))});
+        Self::new(number, "etcd", &format!("f{number:04}"), &spec)
+    }
+
+    /// The federation with this number in a seed.
+    pub(crate) fn of_shoot(number: usize) -> Result<Self> {
+        let namespace = format!("shoot--bench--s{:03}", number / seed::ETCDS.len());
+        let name = seed::ETCDS[number % seed::ETCDS.len()];
+        Self::new(number, &namespace, name, &seed::spec(&namespace, name))
+    }
+
+    fn new(number: usize, namespace: &str, name: &str, spec: &Value) -> Result<Self> {
+        let object = json!({
+            "apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd",
+            "metadata": {"name": name, "namespace": namespace}, "spec": spec,
+        });
+        let manifest =
+            manifest::parse(&object.to_string())?.pop().context("one document gives one manifest")?;
         let wide = u128::try_from(number)? + 1;
         let uid = Uid((wide << 96) | 0x4000_8000_0000_0000_0000);
         let mut members = Vec::new();
-        for (site, site_name) in SITES.iter().enumerate() {
-            let slot = Slot { site: SiteName::new(site_name)?, ordinal: 0, zone: default_zone() };
+        for (index, slot) in manifest.layout.slots.iter().cloned().enumerate() {
             let name = slot.name(&manifest.key.name).to_string();
-            let place = u64::try_from(number * SITES.len() + site)?;
+            let place = u64::try_from(number * SITES.len() + index)?;
+            let host = format!("{name}.{namespace}.svc");
             members.push(Member {
-                peer_url: PeerUrl(format!("https://{}:2380", host(&name)).into()),
+                peer_url: PeerUrl(format!("https://{host}:2380").into()),
+                host,
+                site: SITES.iter().position(|site| *site == slot.site.as_str()).context("an unknown site")?,
                 id: MemberId(0x8e9e_0000_0000_0000 + place),
                 incarnation: IncarnationId((u128::from(place) + 1) << 96),
-                address: address(number, site)?,
+                address: address(number, index)?,
                 runs: watch::Sender::new(true),
                 slot,
                 name,
@@ -126,19 +141,33 @@ impl Federation {
         let list = MemberList::new(members.iter().map(listed).collect());
         let cluster = ClusterId(0xcdf8_0000_0000_0000 + u64::try_from(number)?);
         let clients = address(number, SITES.len())?;
-        Ok(Self { manifest, uid, cluster, leader: number % SITES.len(), list, members, clients })
+        Ok(Self { object, manifest, uid, cluster, leader: number % SITES.len(), list, members, clients })
     }
 
-    fn member(&self, site: usize) -> &Member {
-        &self.members[site]
+    pub(crate) fn namespace(&self) -> &str {
+        self.manifest.key.namespace.as_str()
+    }
+
+    pub(crate) fn clients_host(&self) -> String {
+        format!("{}-client.{}.svc", self.manifest.key.name, self.namespace())
+    }
+
+    fn sites(&self) -> Vec<SiteName> {
+        let mut sites: Vec<_> = self.members.iter().map(|m| m.slot.site.clone()).collect();
+        sites.dedup();
+        sites
+    }
+
+    fn member(&self, index: usize) -> &Member {
+        &self.members[index]
     }
 
     pub(crate) fn leader(&self) -> &Member {
         self.member(self.leader)
     }
 
-    fn incarnation(&self, site: usize) -> Incarnation {
-        let Member { slot, id, incarnation, .. } = self.member(site);
+    fn incarnation(&self, index: usize) -> Incarnation {
+        let Member { slot, id, incarnation, .. } = self.member(index);
         Incarnation {
             slot: slot.clone(),
             id: *incarnation,
@@ -147,7 +176,7 @@ impl Federation {
             cluster: Some(self.cluster),
             member: Some(*id),
             mark: Mark { term: TERM, index: Index(INDEX.0 - 1) },
-            seed: site == 0,
+            seed: index == 0,
             granted: true,
             archived: false,
         }
@@ -157,7 +186,7 @@ impl Federation {
     pub(crate) fn record(&self, site: usize) -> Record {
         let spec = Arc::new(self.manifest.spec.clone());
         let (digest, timing) = (self.manifest.digest, Some(Timing::default()));
-        let sites: Vec<SiteName> = self.members.iter().map(|m| m.slot.site.clone()).collect();
+        let sites = self.sites();
         let ballot = Ballot {
             uid: self.uid,
             epoch: Epoch(1),
@@ -184,7 +213,10 @@ impl Federation {
             seeded: Some(Seeded { epoch: Epoch(1), cluster: self.cluster, member: seed }),
             intent: Some(Arc::new(held)),
             effective: Some(Arc::new(Activated { generation: Generation(1), digest, spec, timing })),
-            incarnations: vec![self.incarnation(site)],
+            incarnations: (0..self.members.len())
+                .filter(|index| self.member(*index).site == site)
+                .map(|index| self.incarnation(index))
+                .collect(),
             changed: Some(Arc::new(LastChange { kind, operation })),
             seeds: self.members.iter().take(1).map(|m| m.slot.site.clone()).collect(),
             ..Record::new(self.manifest.key.clone())
@@ -192,34 +224,34 @@ impl Federation {
     }
 
     fn options(&self) -> EtcdOptions {
-        let trusts = self.members.iter().map(|m| m.slot.site.clone()).collect();
+        let trusts = self.sites().into_iter().collect();
         EtcdOptions { trusts, ..node::options(&self.manifest.spec, Some(Timing::default())) }
     }
 
     /// The report of a member's supervisor.
-    pub(crate) fn report(&self, site: usize, runs: bool) -> MemberReport {
+    pub(crate) fn report(&self, index: usize, runs: bool) -> MemberReport {
         MemberReport {
             volume: Some(VolumeUse { size: 8 << 30, free: 7 << 30, defragmented_s: None }),
-            incarnation: Some(self.incarnation(site)),
+            incarnation: Some(self.incarnation(index)),
             process: if runs { Process::Running } else { Process::Exited },
             pid: runs.then_some(7),
             starts: 1,
             options: runs.then(|| self.options()),
-            ..MemberReport::unknown(self.member(site).slot.clone())
+            ..MemberReport::unknown(self.member(index).slot.clone())
         }
     }
 
     /// The state of a running etcd, as sampled by its supervisor.
-    pub(crate) fn sample(&self, site: usize) -> Sample {
-        let clients = self.members.iter().map(|m| (m.id, format!("https://{}:2379", host(&m.name))));
-        let leading = (site == self.leader).then(|| self.list.clone());
-        Sample { status: self.status(site), clients: clients.collect(), leading }
+    pub(crate) fn sample(&self, index: usize) -> Sample {
+        let clients = self.members.iter().map(|m| (m.id, format!("https://{}:2379", m.host)));
+        let leading = (index == self.leader).then(|| self.list.clone());
+        Sample { status: self.status(index), clients: clients.collect(), leading }
     }
 
-    fn status(&self, site: usize) -> Status {
+    fn status(&self, index: usize) -> Status {
         Status {
             cluster: self.cluster,
-            member: self.member(site).id,
+            member: self.member(index).id,
             leader: Some(self.leader().id),
             term: TERM,
             index: INDEX,
@@ -312,7 +344,7 @@ impl Federation {
 }
 
 /// The address of a member's pod. All sites share one flat network.
-pub(crate) fn pod_address(number: usize, site: usize) -> SocketAddr {
-    let place = u32::try_from(number * SITES.len() + site).unwrap_or(0);
+pub(crate) fn pod_address(number: usize, index: usize) -> SocketAddr {
+    let place = u32::try_from(number * SITES.len() + index).unwrap_or(0);
     SocketAddr::new((Ipv4Addr::from_bits(Ipv4Addr::new(10, 100, 0, 1).to_bits() + place)).into(), 2380)
 }

@@ -7,6 +7,7 @@ mod cluster;
 mod fleet;
 mod member;
 mod peer_port;
+mod seed;
 mod site;
 mod status;
 mod supervisor;
@@ -37,6 +38,9 @@ struct Options {
     /// How many federations
     #[arg(long, default_value_t = 1_000)]
     federations: usize,
+    /// Instead, a Gardener seed with so many highly available shoots and a bucket
+    #[arg(long, conflicts_with = "federations")]
+    shoots: Option<usize>,
     /// Seconds before the measurement, from the start of the agent
     #[arg(long, default_value_t = 300)]
     settle: u64,
@@ -72,33 +76,39 @@ async fn main() -> Result<()> {
 }
 
 async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
-    let Options { federations, settle, folder, .. } = options;
+    let Options { federations, shoots, settle, folder, .. } = options;
     let clock = Clock::start();
-    let fleet = (0..*federations).map(Federation::new).collect::<Result<Vec<_>>>()?;
-    let fleet = Arc::new(fleet);
+    let fleet: Result<Vec<_>> = match shoots {
+        Some(shoots) => (0..shoots * seed::ETCDS.len()).map(Federation::of_shoot).collect(),
+        None => (0..*federations).map(Federation::spread).collect(),
+    };
+    let fleet = Arc::new(fleet?);
     write_hosts(&fleet, folder)?;
     let pki = site::found_mesh(folder)?;
     // From KUBECONFIG. It is not the user of the agent, whose requests are counted.
     let client = kube::Client::try_default().await?;
-    cluster::furnish(&client, &fleet).await?;
-    eprintln!("{federations} federations are declared after {} s", clock.elapsed().as_secs());
+    cluster::furnish(&client, &fleet, &pki[0], options).await?;
+    eprintln!("{} federations are declared after {} s", fleet.len(), clock.elapsed().as_secs());
 
     let members = Members::new(Arc::clone(&fleet), pki.clone(), folder);
     members.listen(shutdown).await?;
     let mut peers = Vec::new();
-    for (site, pki) in pki.iter().enumerate().skip(1) {
+    for (site, pki) in pki.iter().enumerate().skip(1).filter(|_| shoots.is_none()) {
         peers.push(Peer::start(site, folder, pki, &fleet, shutdown).await?);
     }
     let shown = Shown::default();
     let course = async {
         let mut agent = Agent::start(options)?;
-        settled(&mut agent, &shown, options, Duration::from_secs(*settle)).await?;
+        settled(&mut agent, &shown, fleet.len(), Duration::from_secs(*settle)).await?;
+        if shoots.is_some() {
+            seed::check(&client).await?;
+        }
         ensure!(peers.iter().all(Peer::reaches_agent), "the agent does not reach both other sites");
         measure(&agent, &fleet, &shown, options).await
     };
     tokio::select! {
         ended = shown.clone().follow(client.clone()) => ended.and(Err(anyhow::anyhow!("no more statuses"))),
-        ended = cluster::run_pods(client.clone()) => ended.and(Err(anyhow::anyhow!("no more pods"))),
+        ended = cluster::run_pods(client.clone(), &fleet) => ended.and(Err(anyhow::anyhow!("no more pods"))),
         measured = course => measured,
     }
 }
@@ -107,13 +117,13 @@ async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
 fn write_hosts(fleet: &[Federation], folder: &Path) -> Result<()> {
     let mut text = String::from("127.0.0.1 localhost\n");
     for member in fleet.iter().flat_map(|federation| &federation.members) {
-        writeln!(text, "{} {}", member.address, fleet::host(&member.name))?;
+        writeln!(text, "{} {}", member.address, member.host)?;
     }
     Ok(std::fs::write(folder.join("hosts"), text)?)
 }
 
 /// Waits until the agent has found its federations and is idle.
-async fn settled(agent: &mut Agent, shown: &Shown, options: &Options, settle: Duration) -> Result<()> {
+async fn settled(agent: &mut Agent, shown: &Shown, federations: usize, settle: Duration) -> Result<()> {
     let clock = Clock::start();
     loop {
         tokio::time::sleep(Duration::from_secs(10).min(settle)).await;
@@ -123,7 +133,7 @@ async fn settled(agent: &mut Agent, shown: &Shown, options: &Options, settle: Du
         let other = other.unwrap_or_default();
         eprintln!("{seconds} s: {idle} idle, {cpu:.1} s of processor, {rss:.0} MiB {other}");
         if clock.elapsed() >= settle {
-            ensure!(idle == options.federations, "after {seconds} s only {idle} are idle; {other}");
+            ensure!(idle == federations, "after {seconds} s only {idle} are idle; {other}");
             return Ok(());
         }
     }
@@ -135,7 +145,7 @@ async fn measure(agent: &Agent, fleet: &[Federation], shown: &Shown, options: &O
     let complaints = Agent::complaints(&options.folder)?;
     let (clock, cpu, asked) = (Clock::start(), agent.cpu_seconds()?, requests()?);
     let (mut rss, mut times) = (0_f64, Vec::new());
-    // Only followers are stopped. A third of them are at the agent's site.
+    // Only followers are stopped. Except in a seed, a third of them are at the agent's site.
     let changing = fleet.iter().enumerate().cycle().map(|(number, federation)| {
         let site = (federation.leader + 1 + number / SITES.len() % 2) % SITES.len();
         (federation, &federation.members[site])
@@ -143,7 +153,7 @@ async fn measure(agent: &Agent, fleet: &[Federation], shown: &Shown, options: &O
     for (federation, member) in changing.step_by(7) {
         for runs in [false, true] {
             member.runs.send_replace(runs);
-            let took = shown.until(federation.manifest.key.name.as_str(), &member.name, runs).await?;
+            let took = shown.until(&federation.manifest.key.to_string(), &member.name, runs).await?;
             times.push(took);
             rss = rss.max(agent.rss_mib()?);
             tokio::time::sleep(PACE).await;
@@ -167,7 +177,7 @@ async fn measure(agent: &Agent, fleet: &[Federation], shown: &Shown, options: &O
     );
     let round = |value: f64, digits: f64| (value * digits).round() / digits;
     let line = json!({
-        "federations": options.federations,
+        "federations": fleet.len(),
         "cpu_cores": round(cores, 1_000.0),
         "rss_mib": round(rss, 10.0),
         "api_requests_per_s": round(asked, 100.0),

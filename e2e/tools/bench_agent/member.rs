@@ -22,7 +22,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt as _;
 
-use crate::fleet::{self, Federation, NAMESPACE};
+use crate::fleet::{self, Federation};
 use crate::supervisor::Supervisor;
 use crate::{client_port, peer_port};
 
@@ -35,12 +35,12 @@ pub(crate) enum Port {
     Health = 2381,
 }
 
-/// The member of a federation at a site.
+/// A member of a federation.
 #[derive(Clone)]
 pub(crate) struct MemberRef {
     pub(crate) fleet: Arc<Vec<Federation>>,
     pub(crate) number: usize,
-    pub(crate) site: usize,
+    pub(crate) index: usize,
 }
 
 impl MemberRef {
@@ -49,7 +49,7 @@ impl MemberRef {
     }
 
     pub(crate) fn member(&self) -> &fleet::Member {
-        &self.federation().members[self.site]
+        &self.federation().members[self.index]
     }
 
     pub(crate) fn runs(&self) -> bool {
@@ -62,7 +62,7 @@ pub(crate) struct Members {
     fleet: Arc<Vec<Federation>>,
     pki: Vec<SitePki>,
     folder: PathBuf,
-    /// One configuration for each certificate. The peer ports of a site share one.
+    /// One configuration for each certificate. The peer ports of a site and namespace share one.
     tls: Mutex<BTreeMap<String, Arc<ServerConfig>>>,
 }
 
@@ -93,9 +93,9 @@ impl Members {
     async fn serve(&self, port: Port, mut stream: TcpStream) -> Result<()> {
         stream.set_nodelay(true)?;
         let IpAddr::V4(address) = stream.local_addr()?.ip() else { return Ok(()) };
-        let (number, site) = fleet::at(address).context("no member has this address")?;
-        let place = MemberRef { fleet: Arc::clone(&self.fleet), number, site };
-        place.fleet.get(number).and_then(|f| f.members.get(site)).context("no member has this address")?;
+        let (number, index) = fleet::at(address).context("no member has this address")?;
+        let place = MemberRef { fleet: Arc::clone(&self.fleet), number, index };
+        place.fleet.get(number).and_then(|f| f.members.get(index)).context("no member has this address")?;
         let etcd = port != Port::Supervisor;
         if etcd && !place.runs() {
             return Ok(()); // no process listens
@@ -119,21 +119,24 @@ impl Members {
     }
 
     fn config(&self, port: Port, place: &MemberRef) -> Result<Arc<ServerConfig>> {
-        let member = place.member();
+        let (member, namespace) = (place.member(), place.federation().namespace());
         let name = match port {
-            Port::Peer => format!("peers-{}", member.slot.site),
-            _ => format!("{}-{}", member.name, port as u16),
+            Port::Peer => format!("peers-{namespace}-{}", member.slot.site),
+            _ => format!("{}-{}", member.host.replace('.', "-"), port as u16),
         };
         if let Some(known) = self.tls.lock().unwrap_or_else(PoisonError::into_inner).get(&name) {
             return Ok(Arc::clone(known));
         }
-        let pki = &self.pki[place.site];
+        let pki = &self.pki[member.site];
         let uid = place.federation().uid.to_string();
         let (leaf, roots) = match port {
             Port::Supervisor => (Leaf::MemberApi { uid, slot: member.name.clone() }, Root::Agent),
-            Port::Peer => (Leaf::PeerServer { uid, hosts: vec![format!("*.{NAMESPACE}.svc")] }, Root::Peer),
+            Port::Peer => (Leaf::PeerServer { uid, hosts: vec![format!("*.{namespace}.svc")] }, Root::Peer),
             Port::Client | Port::Health => {
-                let (hosts, addresses) = (vec![fleet::host(&member.name)], vec![member.address.into()]);
+                let (hosts, addresses) = (
+                    vec![member.host.clone(), place.federation().clients_host()],
+                    vec![member.address.into()],
+                );
                 (Leaf::EtcdServer { hosts, addresses }, Root::Agent)
             }
         };

@@ -13,7 +13,6 @@ use quorate_link::clock::Clock;
 use tokio::sync::watch;
 
 use crate::cluster::{FEDERATION, objects};
-use crate::fleet::NAMESPACE;
 
 /// Time limit for a change to appear.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -28,12 +27,13 @@ pub(crate) struct Shown {
 impl Shown {
     /// Watches the statuses until dropped.
     pub(crate) async fn follow(self, client: Client) -> Result<()> {
-        let api = objects(&client, FEDERATION, Some(NAMESPACE));
+        let api = objects(&client, FEDERATION, None);
         let mut seen = watcher(api, watcher::Config::default()).default_backoff().applied_objects().boxed();
         while let Some(object) = seen.try_next().await? {
             let Some(status) = object.data.get("status") else { continue };
             let status = serde_json::from_value(status.clone())?;
-            self.all.lock().unwrap_or_else(PoisonError::into_inner).insert(object.name_any(), status);
+            let key = format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any());
+            self.all.lock().unwrap_or_else(PoisonError::into_inner).insert(key, status);
             self.changes.send_modify(|count| *count += 1);
         }
         bail!("the watch of the API server ended")

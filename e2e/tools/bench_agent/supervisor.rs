@@ -35,7 +35,7 @@ impl Supervisor {
 }
 
 fn report(place: &MemberRef, runs: bool) -> Result<Report, Status> {
-    let report = place.federation().report(place.site, runs);
+    let report = place.federation().report(place.index, runs);
     let body = serde_json::to_vec(&report).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Report { format: format::REPORT.to_owned(), body, age_ms: 0 })
 }
@@ -99,10 +99,11 @@ impl Member for Supervisor {
         unexpected("bring")
     }
 
-    type LendStream = tokio_stream::Empty<Result<Question, Status>>;
+    type LendStream = futures::stream::BoxStream<'static, Result<Question, Status>>;
 
-    async fn lend(&self, _: Request<Streaming<Reply>>) -> Result<Response<Self::LendStream>, Status> {
-        unexpected("lend")
+    /// The call stays open, but nobody uses the backup port.
+    async fn lend(&self, call: Request<Streaming<Reply>>) -> Result<Response<Self::LendStream>, Status> {
+        Ok(Response::new(Box::pin(call.into_inner().filter_map(|_| None))))
     }
 
     type WatchStream = std::pin::Pin<Box<dyn tokio_stream::Stream<Item = Result<Report, Status>> + Send>>;
@@ -120,7 +121,7 @@ impl Member for Supervisor {
         }
         let (place, beat) = (self.0.clone(), IntervalStream::new(tokio::time::interval(sample::PERIOD)));
         let samples =
-            beat.filter_map(move |_| place.runs().then(|| (place.federation().sample(place.site), 1)));
+            beat.filter_map(move |_| place.runs().then(|| (place.federation().sample(place.index), 1)));
         Ok(Response::new(Box::pin(reports.merge(sample::encode_reports(samples)))))
     }
 
