@@ -16,7 +16,7 @@ use quorate_link::pki::SitePki;
 use serde_json::{Value, json};
 
 use crate::fleet::{Federation, pod_address};
-use crate::{Options, seed};
+use crate::seed;
 
 /// The namespace of the agent.
 pub(crate) const SYSTEM: &str = "quorate-system";
@@ -50,18 +50,18 @@ pub(crate) async fn create(api: &Api<DynamicObject>, object: Value) -> Result<Dy
     api.create(&PostParams::default(), &object).await.with_context(|| name)
 }
 
-/// Creates everything that exists before the measured agent starts.
+/// Creates everything that exists before the measured agent starts; with the CA of Gardener, a seed.
 pub(crate) async fn furnish(
     client: &Client,
     fleet: &[Federation],
-    pki: &SitePki,
-    options: &Options,
+    gardener: Option<&SitePki>,
+    folder: &Path,
 ) -> Result<()> {
-    if options.shoots.is_some() {
+    if gardener.is_some() {
         seed::define(client).await?;
     }
     for name in fleet.iter().map(Federation::namespace).chain([SYSTEM]).collect::<BTreeSet<_>>() {
-        let labels = options.shoots.map(|_| json!({"gardener.cloud/role": "shoot"}));
+        let labels = gardener.map(|_| json!({"gardener.cloud/role": "shoot"}));
         let namespace =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}});
         create(&objects(client, ("", "v1", "Namespace"), None), namespace).await?;
@@ -73,9 +73,9 @@ pub(crate) async fn furnish(
     create(&objects(client, ("", "v1", "Node"), None), node).await?;
     let all = fleet.iter().map(async |federation| {
         let mut object = federation.object.clone();
-        if options.shoots.is_some() {
+        if let Some(pki) = gardener {
             object["metadata"]["ownerReferences"] =
-                json!([seed::deploy(client, federation, pki, &options.folder).await?]);
+                json!([seed::deploy(client, federation, pki, folder).await?]);
         }
         create(&objects(client, FEDERATION, Some(federation.namespace())), object).await?;
         leave(client, federation).await

@@ -87,10 +87,12 @@ async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
     let pki = site::found_mesh(folder)?;
     // From KUBECONFIG. It is not the user of the agent, whose requests are counted.
     let client = kube::Client::try_default().await?;
-    cluster::furnish(&client, &fleet, &pki[0], options).await?;
+    // Gardener has a CA of its own for the client ports. In a seed, that of a second site stands in for it.
+    let provided = shoots.map(|_| pki[1].clone());
+    cluster::furnish(&client, &fleet, provided.as_ref(), folder).await?;
     eprintln!("{} federations are declared after {} s", fleet.len(), clock.elapsed().as_secs());
 
-    let members = Members::new(Arc::clone(&fleet), pki.clone(), folder);
+    let members = Members::new(Arc::clone(&fleet), pki.clone(), provided, folder);
     members.listen(shutdown).await?;
     let mut peers = Vec::new();
     for (site, pki) in pki.iter().enumerate().skip(1).filter(|_| shoots.is_none()) {

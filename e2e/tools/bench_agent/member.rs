@@ -61,14 +61,21 @@ impl MemberRef {
 pub(crate) struct Members {
     fleet: Arc<Vec<Federation>>,
     pki: Vec<SitePki>,
+    /// The CA of the client ports, if it is not that of their site.
+    provided: Option<SitePki>,
     folder: PathBuf,
     /// One configuration for each certificate. The peer ports of a site and namespace share one.
     tls: Mutex<BTreeMap<String, Arc<ServerConfig>>>,
 }
 
 impl Members {
-    pub(crate) fn new(fleet: Arc<Vec<Federation>>, pki: Vec<SitePki>, folder: &Path) -> Arc<Self> {
-        Arc::new(Self { fleet, pki, folder: folder.join("members"), tls: Mutex::default() })
+    pub(crate) fn new(
+        fleet: Arc<Vec<Federation>>,
+        pki: Vec<SitePki>,
+        provided: Option<SitePki>,
+        folder: &Path,
+    ) -> Arc<Self> {
+        Arc::new(Self { fleet, pki, provided, folder: folder.join("members"), tls: Mutex::default() })
     }
 
     /// Listens on all addresses of this network.
@@ -127,7 +134,7 @@ impl Members {
         if let Some(known) = self.tls.lock().unwrap_or_else(PoisonError::into_inner).get(&name) {
             return Ok(Arc::clone(known));
         }
-        let pki = &self.pki[member.site];
+        let pki = self.provided.as_ref().filter(|_| port == Port::Client).unwrap_or(&self.pki[member.site]);
         let uid = place.federation().uid.to_string();
         let (leaf, roots) = match port {
             Port::Supervisor => (Leaf::MemberApi { uid, slot: member.name.clone() }, Root::Agent),
