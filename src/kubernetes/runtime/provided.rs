@@ -181,8 +181,12 @@ impl RuntimeState {
                 return Err(Code::RootsUndelivered);
             }
             let files = Certificates::in_folder(&folder);
-            let (mut gone, stay) = (former_roots(&files), pki::held(&files).unwrap_or_default().files);
-            gone.retain(|root| !stay.contains(root));
+            let mut gone = former_roots(&files);
+            // `held` verifies signatures, and this runs each minute for every member of a Gardener seed.
+            if !gone.is_empty() {
+                let stay = pki::held(&files).unwrap_or_default().files;
+                gone.retain(|root| !stay.contains(root));
+            }
             judge(&given, &gone, held)
         };
         self.supervisors.survey_provided(verdict).await.first().map(ToString::to_string)
