@@ -26,5 +26,6 @@ mod resources;
 mod runtime;
 pub mod secret_files;
 mod site;
+mod starts;
 mod users;
 pub mod watch;

@@ -514,6 +514,7 @@ impl Runtime for KubernetesRuntime {
         if self.shared.supervisors.has(&wanted.slot) {
             return Ok(());
         }
+        let _permit = self.shared.cache.starts.permit().await?;
         self.place(std::slice::from_ref(&wanted.slot)).await?;
         let asked = self.shared.renewals.subscribe();
         self.shared.reconcile_member(wanted, None).await?;

@@ -16,6 +16,7 @@ use super::autoscaling::Autoscalers;
 use super::index::{Changes, Index};
 use super::refusals::Refusals;
 use crate::names;
+use crate::starts::Starts;
 
 /// Federations that are reconciled at the same time.
 const AT_ONCE: usize = 32;
@@ -44,6 +45,7 @@ pub(crate) struct ClusterCache {
     refusals: Refusals,
     pub(crate) changes: Changes,
     permits: Arc<Semaphore>,
+    pub(crate) starts: Starts,
 }
 
 impl ClusterCache {
@@ -59,6 +61,7 @@ impl ClusterCache {
             refusals: Refusals::new(changes.clone()),
             changes,
             permits: Arc::new(Semaphore::new(AT_ONCE)),
+            starts: Starts::default(),
         }
     }
 
