@@ -325,8 +325,8 @@ resources:
     memory: 96Mi
   limits:
     memory: 512Mi
-# -- The size of an agent's state folder in memory, which counts as memory of its container. Durable state is in Secrets.
-stateSize: 64Mi
+# -- The size of an agent's state folder in memory, which counts as memory of its container as far as it is used. Each local member needs about 70 KiB. Durable state is in Secrets.
+stateSize: 256Mi
 # -- Whether agents must run on different nodes (DoNotSchedule) or preferably do (ScheduleAnyway).
 spread: ScheduleAnyway
 # -- Topology spread of agents, as in a pod; empty = over zones, and over nodes according to `spread`.

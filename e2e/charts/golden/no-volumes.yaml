@@ -626,7 +626,7 @@ spec:
         - name: state
           emptyDir:
             medium: Memory
-            sizeLimit: 64Mi
+            sizeLimit: 256Mi
         - name: backups
           hostPath:
             path: "/var/lib/quorate/agent/quorate-system.quorate"
