@@ -37,6 +37,7 @@ const STANDBY_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The Kubernetes cluster, with this agent as the active replica.
 pub struct Active {
     client: Client,
+    spec_client: Client,
     section: Kubernetes,
     config: Arc<SiteConfig>,
     election: lease::LeaderElection,
@@ -57,7 +58,7 @@ impl Active {
         executable: &Path,
     ) -> Result<Self, Fault> {
         // The Lease has its own client, so that its renewal does not queue behind the requests of federations.
-        let (client, apart) = (client().await?, client().await?);
+        let (client, apart, spec_client) = (client().await?, client().await?, client().await?);
         let leases: Api<Lease> = Api::namespaced(apart, section.namespace.as_str());
         let pod = std::env::var("POD_NAME").unwrap_or_else(|_| config.address.to_string());
         // A replaced pod has the same name as the old one; the uid tells them apart.
@@ -85,6 +86,7 @@ impl Active {
         let (users, controllers) = (users::Users::default(), Vec::new());
         Ok(Self {
             client,
+            spec_client,
             section,
             config,
             election,
@@ -114,7 +116,7 @@ impl Active {
         let requests =
             snapshots::answer(self.client.clone(), &self.section, Arc::clone(&registry), shutdown.clone());
         let (client, member_objects, watcher_shutdown) =
-            (self.client.clone(), self.member_objects.clone(), shutdown.clone());
+            (self.spec_client.clone(), self.member_objects.clone(), shutdown.clone());
         let spec_watcher = spec_watcher::SpecWatcher::new(
             client,
             member_objects,

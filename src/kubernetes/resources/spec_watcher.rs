@@ -39,7 +39,9 @@ const ORPHAN_RETRY: Duration = Duration::from_secs(5);
 
 /// Passes the spec of each `FederatedEtcd` to the registry, and starts the task that writes its status.
 pub(crate) struct SpecWatcher {
-    pub(crate) client: Client,
+    /// Only for the watch and the finalizers. Objects are handled one after the other, so if each waited behind the
+    /// requests of all federations, specs and statuses would be minutes behind.
+    client: Client,
     member_objects: MemberObjects,
     cache: ClusterCache,
     registry: Arc<Registry>,
@@ -144,7 +146,7 @@ impl SpecWatcher {
         policies: bool,
         shutdown: Shutdown,
     ) -> Self {
-        let events = Events::new(client.clone());
+        let events = Events::new(member_objects.client.clone());
         Self {
             client,
             member_objects,
@@ -313,7 +315,8 @@ impl SpecWatcher {
     }
 
     fn writer(&self, key: &FederationKey) -> StatusWriter {
-        let api = Api::namespaced_with(self.client.clone(), key.namespace.as_str(), &resource());
+        let api =
+            Api::namespaced_with(self.member_objects.client.clone(), key.namespace.as_str(), &resource());
         StatusWriter { api, key: key.clone(), events: self.events.clone(), cache: self.cache.clone() }
     }
 
