@@ -50,18 +50,13 @@ pub(crate) async fn create(api: &Api<DynamicObject>, object: Value) -> Result<Dy
     api.create(&PostParams::default(), &object).await.with_context(|| name)
 }
 
-/// Creates everything that exists before the measured agent starts; with the CA of Gardener, a seed.
-pub(crate) async fn furnish(
-    client: &Client,
-    fleet: &[Federation],
-    gardener: Option<&SitePki>,
-    folder: &Path,
-) -> Result<()> {
-    if gardener.is_some() {
+/// Creates the namespaces and the node, and the CRDs of a seed.
+pub(crate) async fn furnish(client: &Client, fleet: &[Federation], is_seed: bool) -> Result<()> {
+    if is_seed {
         seed::define(client).await?;
     }
     for name in fleet.iter().map(Federation::namespace).chain([SYSTEM]).collect::<BTreeSet<_>>() {
-        let labels = gardener.map(|_| json!({"gardener.cloud/role": "shoot"}));
+        let labels = is_seed.then(|| json!({"gardener.cloud/role": "shoot"}));
         let namespace =
             json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}});
         create(&objects(client, ("", "v1", "Namespace"), None), namespace).await?;
@@ -70,15 +65,23 @@ pub(crate) async fn furnish(
         "apiVersion": "v1", "kind": "Node", "metadata": {"name": NODE},
         "status": {"conditions": [{"type": "Ready", "status": "True"}]},
     });
-    create(&objects(client, ("", "v1", "Node"), None), node).await?;
+    create(&objects(client, ("", "v1", "Node"), None), node).await.map(drop)
+}
+
+/// Creates the objects of federations; with the CA of Gardener, as those of shoots.
+pub(crate) async fn declare(
+    client: &Client,
+    fleet: &[Federation],
+    gardener: Option<&SitePki>,
+    folder: &Path,
+) -> Result<()> {
     let all = fleet.iter().map(async |federation| {
-        let mut object = federation.object.clone();
-        if let Some(pki) = gardener {
-            object["metadata"]["ownerReferences"] =
-                json!([seed::deploy(client, federation, pki, folder).await?]);
+        leave(client, federation).await?;
+        let (api, object) = (objects(client, FEDERATION, Some(federation.namespace())), &federation.object);
+        match gardener {
+            Some(pki) => seed::deploy(client, federation, pki, folder).await,
+            None => create(&api, object.clone()).await.map(drop),
         }
-        create(&objects(client, FEDERATION, Some(federation.namespace())), object).await?;
-        leave(client, federation).await
     });
     stream::iter(all).buffer_unordered(WIDE).try_for_each(|()| async { Ok(()) }).await
 }

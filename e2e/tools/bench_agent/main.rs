@@ -13,6 +13,7 @@ mod status;
 mod supervisor;
 
 use std::fmt::Write as _;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,10 @@ struct Options {
     /// Instead, a Gardener seed with so many highly available shoots and a bucket
     #[arg(long, conflicts_with = "federations")]
     shoots: Option<usize>,
-    /// Seconds before the measurement, from the start of the agent
+    /// How many shoots start at the same time
+    #[arg(long, default_value = "10", requires = "shoots")]
+    at_once: NonZeroUsize,
+    /// Seconds before the measurement, once the agent runs and all federations are declared
     #[arg(long, default_value_t = 300)]
     settle: u64,
     /// Seconds of the measurement
@@ -89,10 +93,13 @@ async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
     let client = kube::Client::try_default().await?;
     // Gardener has a CA of its own for the client ports. In a seed, that of a second site stands in for it.
     let provided = shoots.map(|_| pki[1].clone());
-    cluster::furnish(&client, &fleet, provided.as_ref(), folder).await?;
-    eprintln!("{} federations are declared after {} s", fleet.len(), clock.elapsed().as_secs());
+    cluster::furnish(&client, &fleet, shoots.is_some()).await?;
+    let at_once = shoots.map_or(fleet.len(), |_| options.at_once.get() * seed::ETCDS.len());
+    let (first, later) = fleet.split_at(at_once.min(fleet.len()));
+    cluster::declare(&client, first, provided.as_ref(), folder).await?;
+    eprintln!("{} federations are declared after {} s", first.len(), clock.elapsed().as_secs());
 
-    let members = Members::new(Arc::clone(&fleet), pki.clone(), provided, folder);
+    let members = Members::new(Arc::clone(&fleet), pki.clone(), provided.clone(), folder);
     members.listen(shutdown).await?;
     let mut peers = Vec::new();
     for (site, pki) in pki.iter().enumerate().skip(1).filter(|_| shoots.is_none()) {
@@ -101,6 +108,13 @@ async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
     let shown = Shown::default();
     let course = async {
         let mut agent = Agent::start(options)?;
+        for (idle, next) in later.chunks(seed::ETCDS.len()).enumerate() {
+            shown.until_idle((idle + 1) * seed::ETCDS.len()).await?;
+            cluster::declare(&client, next, provided.as_ref(), folder).await?;
+            if idle % 10 == 0 {
+                progress(&mut agent, &shown, clock)?;
+            }
+        }
         settled(&mut agent, &shown, fleet.len(), Duration::from_secs(*settle)).await?;
         if shoots.is_some() {
             seed::check(&client).await?;
@@ -124,18 +138,26 @@ fn write_hosts(fleet: &[Federation], folder: &Path) -> Result<()> {
     Ok(std::fs::write(folder.join("hosts"), text)?)
 }
 
+/// Prints how far the agent is, and returns the number of idle federations.
+fn progress(agent: &mut Agent, shown: &Shown, clock: Clock) -> Result<usize> {
+    agent.check()?;
+    let (idle, other) = shown.idle();
+    let (seconds, cpu, rss) = (clock.elapsed().as_secs(), agent.cpu_seconds()?, agent.rss_mib()?);
+    eprintln!(
+        "{seconds} s: {idle} idle, {cpu:.1} s of processor, {rss:.0} MiB {}",
+        other.unwrap_or_default()
+    );
+    Ok(idle)
+}
+
 /// Waits until the agent has found its federations and is idle.
 async fn settled(agent: &mut Agent, shown: &Shown, federations: usize, settle: Duration) -> Result<()> {
     let clock = Clock::start();
     loop {
         tokio::time::sleep(Duration::from_secs(10).min(settle)).await;
-        agent.check()?;
-        let (idle, other) = shown.idle();
-        let (seconds, cpu, rss) = (clock.elapsed().as_secs(), agent.cpu_seconds()?, agent.rss_mib()?);
-        let other = other.unwrap_or_default();
-        eprintln!("{seconds} s: {idle} idle, {cpu:.1} s of processor, {rss:.0} MiB {other}");
+        let idle = progress(agent, shown, clock)?;
         if clock.elapsed() >= settle {
-            ensure!(idle == federations, "after {seconds} s only {idle} are idle; {other}");
+            ensure!(idle == federations, "after {settle:?} only {idle} are idle");
             return Ok(());
         }
     }

@@ -49,7 +49,7 @@ pub(crate) async fn define(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// What the agent has made of the `Etcd` earlier. It adds the settings of pods when it starts.
+/// What the agent makes of the `Etcd`, as far as that is in the record.
 pub(crate) fn spec(namespace: &str, name: &str) -> Value {
     let stored = json!({
         "store": format!("s3://backups/{namespace}/quorate-main"), "credentials": format!("{name}-quorate-store"),
@@ -90,13 +90,13 @@ fn etcd(namespace: &str, name: &str, requests: &Value) -> Value {
     })
 }
 
-/// Creates the `Etcd` of a federation, with its Secrets and its autoscaler. Returns the reference to it.
+/// Creates the `Etcd` of a federation, with its Secrets and its autoscaler.
 pub(crate) async fn deploy(
     client: &Client,
     federation: &Federation,
     pki: &SitePki,
     folder: &Path,
-) -> Result<Value> {
+) -> Result<()> {
     let (namespace, name) = (federation.namespace(), federation.manifest.key.name.as_str());
     let (pair, read) =
         (Pair::at(&folder.join("shoots"), &format!("{namespace}-{name}")), std::fs::read_to_string);
@@ -114,15 +114,13 @@ pub(crate) async fn deploy(
         create(&objects(client, SECRET, Some(namespace)), secret).await?;
     }
     let requests = json!({"cpu": "100m", "memory": "256Mi"});
-    let mut reference = json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": ETCD.2, "name": name});
+    let reference = json!({"apiVersion": "druid.gardener.cloud/v1alpha1", "kind": ETCD.2, "name": name});
     let autoscaler = json!({
         "apiVersion": "autoscaling.k8s.io/v1", "kind": AUTOSCALER.2, "metadata": {"name": name}, "spec": {"targetRef": reference},
         "status": {"recommendation": {"containerRecommendations": [{"containerName": "etcd", "target": requests}]}},
     });
     create(&objects(client, AUTOSCALER, Some(namespace)), autoscaler).await?;
-    let created = create(&objects(client, ETCD, Some(namespace)), etcd(namespace, name, &requests)).await?;
-    reference["uid"] = json!(created.uid());
-    Ok(reference)
+    create(&objects(client, ETCD, Some(namespace)), etcd(namespace, name, &requests)).await.map(drop)
 }
 
 /// Fails unless gardenlet would take each `Etcd` for healthy, and each `etcd-main` is backed up.

@@ -55,6 +55,16 @@ impl Shown {
         (all.values().filter(|status| idle(status)).count(), reported)
     }
 
+    /// Waits until so many federations are idle.
+    pub(crate) async fn until_idle(&self, count: usize) -> Result<()> {
+        let mut changes = self.changes.subscribe();
+        if tokio::time::timeout(5 * WAIT_TIMEOUT, changes.wait_for(|_| self.idle().0 >= count)).await.is_err()
+        {
+            bail!("fewer than {count} federations become idle: {:?}", self.idle());
+        }
+        Ok(())
+    }
+
     /// Waits until a member is reported as alive, or as not alive. Returns the time in milliseconds.
     pub(crate) async fn until(&self, federation: &str, member: &str, alive: bool) -> Result<u64> {
         let clock = Clock::start();
