@@ -281,11 +281,14 @@ impl SpecWatcher {
                 })
         };
         tracing::info!(federation = %key, digest = %manifest.digest.short(), "FederatedEtcd read");
+        // A task that is older than its object, such as one for a record, has looked for the object in vain.
+        let late = !object.finalizers().iter().any(|held| held == names::FINALIZER)
+            && self.registry.published(key).is_some();
         // The finalizer comes first: once members run, the object must not disappear without the agent.
         self.hold(object, true).await;
         self.registry.manifest(manifest).await;
         // Existing objects have the previous `FederatedEtcd` as their owner, or none, and need this one.
-        if self.report(key, observed).await || reconciles {
+        if self.report(key, observed).await || reconciles || late {
             self.registry.reconcile(key).await;
         }
     }
