@@ -238,10 +238,14 @@ impl MemberObjects {
             return Ok(()); // newer, and published before this agent started
         }
         self.apply(federation, service).await?;
+        // Cilium drops the backends of a deleted slice even if another one has them too, until that one changes.
+        let overlaps = |old: &EndpointSlice| slices.iter().any(|new| objects::slices_overlap(old, new));
+        let (first, last): (Vec<_>, Vec<_>) = before.items.into_iter().partition(overlaps);
+        self.prune(federation, &first, &slices).await?;
         for slice in &slices {
             self.apply(federation, slice).await?;
         }
-        self.prune(federation, &before.items, &slices).await?;
+        self.prune(federation, &last, &slices).await?;
         tracing::info!(%federation, slot = %endpoint.slot, seq = endpoint.seq, addresses = ?endpoint.addresses, "endpoint updated");
         Ok(())
     }

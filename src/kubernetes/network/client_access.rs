@@ -209,8 +209,7 @@ impl ClientAccess {
 
     /// Adds remote members as fallbacks, each once it admits this site, and removes those that are no longer suitable.
     async fn update_fallbacks(&self, now: &Topology, done: &mut Applied) -> Result<(), Fault> {
-        let wanted: BTreeMap<&Slot, &MemberEndpoint> =
-            now.usable_fallbacks().map(|endpoint| (&endpoint.slot, endpoint)).collect();
+        let wanted = one_for_each_address(now.usable_fallbacks());
         if now.fallbacks.is_some()
             && (!done.sorted || done.offered.keys().any(|slot| !wanted.contains_key(slot)))
         {
@@ -265,6 +264,17 @@ impl ClientAccess {
     }
 }
 
+/// Of the members behind one gateway, the first stands for all: the gateway chooses a ready one. With a slice for each,
+/// Cilium would drop the address when one of the slices is deleted.
+fn one_for_each_address<'a>(
+    endpoints: impl Iterator<Item = &'a MemberEndpoint>,
+) -> BTreeMap<&'a Slot, &'a MemberEndpoint> {
+    let mut all: BTreeMap<_, _> = endpoints.map(|endpoint| (&endpoint.slot, endpoint)).collect();
+    let mut addresses = BTreeSet::new();
+    all.retain(|_, endpoint| addresses.insert(endpoint.clients.clone()));
+    all
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_core::federation::layout::default_zone;
@@ -291,6 +301,14 @@ mod tests {
         assert_eq!(sites(&now), ["west"], "nobody is known to be away");
         assert_eq!(sites(&Topology { fallbacks: Some(vec![slot("west")]), ..now.clone() }), ["west"]);
         assert!(sites(&Topology { fallbacks: Some(vec![slot("north")]), ..now }).is_empty());
+    }
+
+    #[test]
+    fn the_members_behind_one_gateway_are_one_fallback() {
+        let (west, north) = (endpoint("west", &["10.0.0.2:8443"]), endpoint("north", &["10.0.0.3:8443"]));
+        let second = MemberEndpoint { slot: Slot { ordinal: 1, ..slot("west") }, ..west.clone() };
+        let offered = one_for_each_address([&second, &west, &north].into_iter());
+        assert!(offered.into_keys().eq([&north.slot, &west.slot]));
     }
 
     #[test]

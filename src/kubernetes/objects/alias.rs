@@ -49,49 +49,67 @@ enum Purpose {
     Peers,
     /// Its own Service, for clients that have a list of members.
     Clients,
+    /// Its own Service, for peers and clients at the same addresses.
+    Both,
     /// The client Service. Proxies use endpoints that are not ready, but serving and terminating, only if there is no
     /// ready one. So local members always take precedence, and no agent has to switch over.
     Fallback,
 }
 
-/// The slices of a remote member's Service: each has one port and one IP family. Each contains the sequence number, so
-/// that outdated addresses are recognized after a restart too.
+/// The slices of a remote member's Service: each has one port number and one IP family. Each contains the sequence
+/// number, so that outdated addresses are recognized after a restart too.
+///
+/// No address is in two of them. Cilium keeps one backend for each address of a Service, with the port names of the
+/// slice that it has read last. So a gateway, which serves peers and clients at one address, gets one slice with both.
 pub(crate) fn slices(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
-    [sliced(owner, endpoint, Purpose::Peers), sliced(owner, endpoint, Purpose::Clients)].concat()
+    let for_peers = grouped(&endpoint.addresses).map(|group| {
+        let both = group.iter().all(|address| endpoint.clients.contains(address));
+        slice(owner, endpoint, if both { Purpose::Both } else { Purpose::Peers }, &group)
+    });
+    let others = endpoint.clients.iter().filter(|address| !endpoint.addresses.contains(address));
+    for_peers.chain(grouped(others).map(|group| slice(owner, endpoint, Purpose::Clients, &group))).collect()
 }
 
 /// The slices that make a remote member a fallback for local clients.
 pub(crate) fn fallback(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
-    sliced(owner, endpoint, Purpose::Fallback)
+    grouped(&endpoint.clients).map(|group| slice(owner, endpoint, Purpose::Fallback, &group)).collect()
 }
 
-fn sliced(owner: &Owner<'_>, endpoint: &MemberEndpoint, purpose: Purpose) -> Vec<EndpointSlice> {
-    let addresses = if purpose == Purpose::Peers { &endpoint.addresses } else { &endpoint.clients };
-    let mut groups: BTreeMap<(&str, u16), BTreeSet<String>> = BTreeMap::new();
+/// Whether two slices have an address and a port number in common.
+pub(crate) fn overlap(one: &EndpointSlice, other: &EndpointSlice) -> bool {
+    let backends = |slice: &EndpointSlice| -> BTreeSet<(String, Option<i32>)> {
+        let ports = || slice.ports.iter().flatten().map(|port| port.port);
+        let addresses = slice.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
+        addresses.flat_map(|address| ports().map(|port| (address.clone(), port))).collect()
+    };
+    !backends(one).is_disjoint(&backends(other))
+}
+
+/// The addresses with each IP family and port number. No group is empty.
+fn grouped<'a>(addresses: impl IntoIterator<Item = &'a SocketAddr>) -> impl Iterator<Item = Vec<SocketAddr>> {
+    let mut groups: BTreeMap<(bool, u16), Vec<SocketAddr>> = BTreeMap::new();
     for address in addresses {
-        let family = match address {
-            SocketAddr::V4(_) => "IPv4",
-            SocketAddr::V6(_) => "IPv6",
-        };
-        groups.entry((family, address.port())).or_default().insert(address.ip().to_string());
+        groups.entry((address.is_ipv6(), address.port())).or_default().push(*address);
     }
-    let slice = |((family, port), addresses)| slice(owner, endpoint, purpose, (family, port), addresses);
-    groups.into_iter().map(slice).collect()
+    groups.into_values()
 }
 
 fn slice(
     owner: &Owner<'_>,
     endpoint: &MemberEndpoint,
     purpose: Purpose,
-    (family, port): (&str, u16),
-    addresses: BTreeSet<String>,
+    group: &[SocketAddr],
 ) -> EndpointSlice {
+    let family = if group.iter().any(SocketAddr::is_ipv6) { "IPv6" } else { "IPv4" };
+    let port = group.first().map_or(0, SocketAddr::port);
+    let addresses: BTreeSet<String> = group.iter().map(|address| address.ip().to_string()).collect();
     let name = &owner.federation.name;
     let slot = endpoint.slot.name(name);
-    let (service, kind, port_name, infix) = match purpose {
-        Purpose::Peers => (slot.to_string(), names::ALIAS, PEER, ""),
-        Purpose::Clients => (slot.to_string(), names::ALIAS, CLIENT, "client-"),
-        Purpose::Fallback => (names::clients(name), names::FALLBACK, CLIENT, "fallback-"),
+    let (service, kind, port_names, infix) = match purpose {
+        Purpose::Peers => (slot.to_string(), names::ALIAS, &[PEER][..], ""),
+        Purpose::Both => (slot.to_string(), names::ALIAS, &[PEER, CLIENT][..], ""),
+        Purpose::Clients => (slot.to_string(), names::ALIAS, &[CLIENT][..], "client-"),
+        Purpose::Fallback => (names::clients(name), names::FALLBACK, &[CLIENT][..], "fallback-"),
     };
     let mut labels = names::slot_labels(name, &endpoint.slot);
     labels.insert(names::KIND.to_owned(), kind.to_owned());
@@ -104,23 +122,24 @@ fn slice(
         conditions: Some(conditions(purpose)),
         ..Endpoint::default()
     };
+    let port = |name: &&str| EndpointPort {
+        name: Some((*name).to_owned()),
+        port: Some(i32::from(port)),
+        protocol: Some("TCP".to_owned()),
+        ..EndpointPort::default()
+    };
     EndpointSlice {
         metadata,
         address_type: family.to_owned(),
         // The addresses of one endpoint count as one place, so each address gets its own endpoint.
         endpoints: addresses.into_iter().map(endpoint).collect(),
-        ports: Some(vec![EndpointPort {
-            name: Some(port_name.to_owned()),
-            port: Some(i32::from(port)),
-            protocol: Some("TCP".to_owned()),
-            ..EndpointPort::default()
-        }]),
+        ports: Some(port_names.iter().map(port).collect()),
     }
 }
 
 fn conditions(purpose: Purpose) -> EndpointConditions {
     match purpose {
-        Purpose::Peers | Purpose::Clients => {
+        Purpose::Peers | Purpose::Clients | Purpose::Both => {
             EndpointConditions { ready: Some(true), ..EndpointConditions::default() }
         }
         Purpose::Fallback => {

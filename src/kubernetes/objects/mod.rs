@@ -17,7 +17,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use quorate_core::id::FederationKey;
 
-pub(crate) use alias::{fallback as fallback_slices, service as alias_service, slices as alias_slices};
+pub(crate) use alias::{
+    fallback as fallback_slices, overlap as slices_overlap, service as alias_service, slices as alias_slices,
+};
 pub(crate) use budget::member as member_budget;
 pub(crate) use expose::{Port, exposing, services as exposing_services};
 pub(crate) use job::{check as check_job, restore as restore_job};

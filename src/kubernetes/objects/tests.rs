@@ -1,6 +1,7 @@
 //! Snapshots of the applied objects, so that every change of them shows up as a diff.
 
 use k8s_openapi::ByteString;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_api::config::{ExposureMode, Kubernetes, SiteConfig, TrafficPolicy, parse};
 use quorate_core::federation::layout::default_zone;
@@ -216,6 +217,35 @@ fn a_remote_member_has_a_name_and_a_slice_for_each_port_and_family() {
     insta::assert_snapshot!("alias", text(&alias_service(&owner, &endpoint)));
     insta::assert_snapshot!("slices", text(&alias_slices(&owner, &endpoint)));
     insta::assert_snapshot!("fallback", text(&fallback_slices(&owner, &endpoint)));
+}
+
+#[test]
+fn no_address_of_a_remote_member_is_in_two_slices() {
+    let federation = federation();
+    let owner = Owner { federation: &federation, reference: None };
+    let parse = |all: &[&str]| all.iter().map(|address| address.parse().unwrap()).collect();
+    let slices = |peers, clients| {
+        let (slot, addresses, clients) = (slot("west", 0, None), parse(peers), parse(clients));
+        alias_slices(&owner, &MemberEndpoint { gateway: true, slot, seq: 3, addresses, clients })
+    };
+    let ports = |slices: &[EndpointSlice]| -> Vec<Vec<String>> {
+        let names =
+            |slice: &EndpointSlice| slice.ports.iter().flatten().filter_map(|p| p.name.clone()).collect();
+        slices.iter().map(names).collect()
+    };
+    let gateway = ["192.0.2.1:8443", "192.0.2.2:8443"];
+    let (starting, serving) = (slices(&gateway, &[]), slices(&gateway, &gateway));
+    assert_eq!(ports(&starting), [["peer"]]);
+    assert_eq!(ports(&serving), [["peer", "client"]]);
+    assert_eq!(
+        starting[0].metadata.name, serving[0].metadata.name,
+        "peers would be without a slice meanwhile"
+    );
+    assert!(slices_overlap(&starting[0], &serving[0]));
+
+    let moving = slices(&gateway, &["192.0.2.2:8443", "192.0.2.3:8443"]);
+    assert_eq!(ports(&moving), [["peer"], ["client"]]);
+    assert!(!slices_overlap(&moving[0], &moving[1]));
 }
 
 #[test]
