@@ -622,7 +622,10 @@ impl MemberObjects {
     {
         let namespace = federation.namespace.as_str();
         self.healing.deletes(K::KIND, namespace, name);
-        let Err(error) = self.api::<K>(federation).delete(name, &DeleteParams::foreground()).await else {
+        // In the foreground an object stays until the garbage collector has seen it. A slice has to be gone at once.
+        let parameters =
+            if K::KIND == "EndpointSlice" { DeleteParams::background() } else { DeleteParams::foreground() };
+        let Err(error) = self.api::<K>(federation).delete(name, &parameters).await else {
             return Ok(());
         };
         self.healing.stays(K::KIND, namespace, name);
