@@ -1,6 +1,6 @@
 //! The loss of a majority in the middle of a change, and the recovery that the operator starts.
 
-use quorate_core::federation::member::{Grant, Left};
+use quorate_core::federation::member::{Grant, Left, Origin};
 use quorate_core::federation::spec::{RestoreMode, RestoreSpec, Spec};
 use quorate_core::id::{Confirmed, Index, Term};
 use quorate_core::membership::quorum::quorum;
@@ -88,15 +88,24 @@ impl World {
         Some(Left { slot: volume.slot.clone(), member: node.id, epoch, end, folder: "left".into() })
     }
 
-    /// The seed of a recovery starts: no member of the old cluster may run. For the invariants the new one is the first.
-    pub(crate) fn replace_cluster(&mut self, grant: &Grant) {
+    /// The seed of a recovery starts: no member of the old cluster may run, and a survivor that it starts from must have
+    /// every acknowledged write that any voter still has. For the invariants the new cluster is the first.
+    pub(crate) fn replace_cluster(&mut self, s: usize, grant: &Grant) {
         if grant.restore.is_none() {
             return;
         }
         let Some(old) = self.clusters.last() else { return };
-        let voters = self.truth.conf.iter().flat_map(|conf| conf.voters());
-        if voters.filter_map(|at| old.nodes.get(at)).any(|node| node.running) {
+        let voters =
+            || self.truth.conf.iter().flat_map(|conf| conf.voters()).filter(|at| *at < old.nodes.len());
+        let here = (0..old.nodes.len()).filter(|at| old.nodes[*at].site == s);
+        let (kept, left) =
+            (here.map(|at| old.acknowledged_at(at)).max(), voters().map(|at| old.acknowledged_at(at)).max());
+        if voters().any(|at| old.nodes[at].running) {
             self.violate("i7", "a voter of the old cluster runs beside the seed of a recovery".to_owned());
+        }
+        if matches!(grant.restore, Some(Origin::Left(_))) && kept < left {
+            let text = format!("a recovery keeps {kept:?} writes, and a surviving voter has {left:?}");
+            self.violate("no acknowledged write is lost", text);
         }
         self.sites.iter_mut().flat_map(|site| &mut site.volumes).for_each(|volume| volume.node = None);
         self.forget_etcd();

@@ -7,7 +7,7 @@ use quorate_core::intent::IntentKind;
 use quorate_core::membership::quorum::quorum;
 use quorate_core::membership::step::Decision;
 
-use crate::etcd::{At, Conf};
+use crate::etcd::{At, Conf, Loss};
 use crate::world::World;
 
 type Check = fn(&World) -> Option<String>;
@@ -92,12 +92,11 @@ fn i18_numbers_never_fall(w: &World) -> Option<String> {
 }
 
 fn no_acknowledged_write_is_lost(w: &World) -> Option<String> {
-    // With a majority of the disks some writes may be gone.
-    w.clusters
-        .iter()
-        .flat_map(super::etcd::Cluster::losses)
-        .find(|_| !w.truth.disaster)
-        .map(|loss| format!("{loss:?}"))
+    // A write may have been only on the majority of the disks that a disaster has taken. That a recovery keeps all other
+    // writes is checked when its seed starts (`disaster.rs`).
+    let excused = |loss: &&Loss| w.truth.disaster && matches!(loss, Loss::NoHolder { .. });
+    let mut losses = w.clusters.iter().flat_map(super::etcd::Cluster::losses);
+    losses.find(|loss| !excused(loss)).map(|loss| format!("{loss:?}"))
 }
 
 fn i4_domain_bound(w: &World, before: &Conf, after: &Conf) -> Option<String> {

@@ -60,11 +60,12 @@ impl World {
     }
 
     /// Whether an agent has not learnt yet that the loss of a member was taken back, or has judged its running step
-    /// before it learnt that.
+    /// before it learnt that. The view of an agent alone excuses nothing: a record must once have attested the loss.
     pub(crate) fn still_counted_lost(&self, id: quorate_core::id::MemberId) -> bool {
         let controllers = self.sites.iter().flat_map(|site| &site.agents).map(|agent| &agent.controller);
         let mut views = controllers.flat_map(|c| c.view().into_iter().chain(c.judged_on()));
-        views.any(|view| view.member(id).is_some_and(|member| member.liveness.dead()))
+        self.truth.once_attested.contains(&id)
+            && views.any(|view| view.member(id).is_some_and(|member| member.liveness.dead()))
     }
 
     /// Whether the record of any site attests that the data of a member are lost.

@@ -136,7 +136,7 @@ impl World {
 
     fn start_seed(&mut self, s: usize, v: usize) {
         let Some(grant) = self.sites[s].volumes[v].grant.clone() else { return };
-        self.replace_cluster(&grant);
+        self.replace_cluster(s, &grant);
         let rng = Rng::new(self.seed, 1_000 + self.clusters.len() as u64);
         let mut cluster =
             Cluster::seed(&grant.token(), grant.peer_url.clone(), grant.name.clone(), s, self.now, rng);

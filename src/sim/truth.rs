@@ -1,10 +1,10 @@
 //! The true state, as far as the model of etcd does not record it itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::federation::member::Grant;
-use quorate_core::id::{Epoch, OpId, PeerUrl, Seq, Uid};
+use quorate_core::federation::member::{Grant, IncarnationState};
+use quorate_core::id::{Epoch, MemberId, OpId, PeerUrl, Seq, Uid};
 use quorate_core::intent::record::Record;
 use quorate_core::intent::{Intent, IntentKind, IntentState, Resolution};
 
@@ -41,6 +41,8 @@ pub struct Truth {
     pub(crate) ops: Vec<Op>,
     pub(crate) seeds: Vec<(Uid, Epoch, usize)>,
     pub(crate) forgiven: u32,
+    /// The members whose data a stored record has ever called lost.
+    pub(crate) once_attested: BTreeSet<MemberId>,
     pub(crate) highest: Vec<(Epoch, Seq)>,
     pub(crate) alive_at: Vec<u64>,
     pub(crate) steady_since: Vec<u64>,
@@ -65,6 +67,7 @@ impl Truth {
             ops: Vec::new(),
             seeds: Vec::new(),
             forgiven: 0,
+            once_attested: BTreeSet::new(),
             highest: vec![(Epoch(0), Seq(0)); sites],
             alive_at: Vec::new(),
             steady_since: Vec::new(),
@@ -111,6 +114,8 @@ impl Truth {
             self.reported[18] = true;
         }
         self.highest[s] = self.highest[s].max(number);
+        let lost = new.incarnations.iter().filter(|incarnation| incarnation.state == IncarnationState::Lost);
+        self.once_attested.extend(lost.filter_map(|incarnation| incarnation.member));
     }
 
     /// Records a proposal of an executor.

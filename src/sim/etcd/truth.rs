@@ -37,6 +37,13 @@ impl Cluster {
         self.acknowledged.len()
     }
 
+    /// How many of them are in the directory of a member.
+    pub fn acknowledged_at(&self, at: At) -> usize {
+        let log =
+            self.nodes.get(at).filter(|node| node.disk).map(|node| node.log.iter().take(node.durable()));
+        log.into_iter().flatten().filter(|entry| self.acknowledged.contains(entry)).count()
+    }
+
     /// Checks a new leader. Acknowledged writes follow each other in one log, so the last one stands for all.
     pub(super) fn note_election(&mut self, leader: At) {
         let Some(last) = self.acknowledged.last() else {
