@@ -1,6 +1,6 @@
 # `make` prints what there is. Each target installs what it needs (e2e/stack/setup.sh).
 .DEFAULT_GOAL := help
-.PHONY: help check test test-all measure lint setup demo operations day2 compat scenarios reports bad-input hostile test-snapshot \
+.PHONY: help check test test-all test-load verdict measure lint setup demo operations day2 compat scenarios reports bad-input hostile test-snapshot \
   test-backup test-core sim mutants exhaustive chaos bench-plan bench-agent bench-gateway bench-stall bench-backup fuzz fmt gen check-gen etcd \
   images kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup e2e-gardener test-rbac lint-charts dist test-dist clean
 
@@ -12,8 +12,8 @@ MINORS ?= 3.5 3.6 3.7
 MIN ?= 20
 # How long `make fuzz` goes on.
 SECONDS ?= 600
-# One of eight slices of all cases, beside the quick ones: make test SLICE=3, make e2e-kubernetes SLICE=3.
-SLICE ?=
+# After how many minutes `make test-all` and `make test-load` stop; empty = when nothing is left.
+MINUTES ?=
 # The clusters of kubernetes-up, and how many nodes each has.
 CLUSTERS ?= east west north
 NODES ?= 1
@@ -28,10 +28,16 @@ check: ## Unit tests of the decisions and of every crate with uncommitted change
 	@e2e/stack/check.sh $(ARGS)
 
 test: ## All unit tests and the quick cases, with a real etcd. Any one case: make test ARGS=membership::replace::a_wiped_follower
-	@QUORATE_SLICE=$(SLICE) e2e/stack/test.sh gate $(ARGS)
+	@e2e/stack/test.sh gate $(ARGS)
 
-test-all: ## Every case on one minor of etcd, also in Kubernetes; hours. One case there: make test-all ARGS=kubernetes::losses::a_pod
-	@e2e/stack/test-all.sh $(ARGS)
+test-all: ## Every case without a result for the present code; hours, in any pieces: make test-all MINUTES=30. More: ARGS=--help
+	@e2e/stack/test-all.sh $(if $(MINUTES),--minutes '$(MINUTES)') $(ARGS)
+
+test-load: ## The same for the tier for load, which is due before a release
+	@e2e/stack/test-all.sh --load $(if $(MINUTES),--minutes '$(MINUTES)') $(ARGS)
+
+verdict: ## What is proven for the present code, and what is missing, failed, unreliable or old. Every name: ARGS=--verbose
+	@e2e/stack/verdict.sh $(ARGS)
 
 measure: ## The figures with a limit, apart from those on Kubernetes, on an idle machine. One measurement: make measure ARGS=day2
 	@e2e/stack/measure.sh $(ARGS)
@@ -139,7 +145,7 @@ test-dist: ## Install and run the packages of make dist outside the checkout
 	@e2e/stack/test-dist.sh $(ARGS)
 
 e2e-kubernetes: ## Agents as pods in three real clusters: make e2e-kubernetes ARGS=losses
-	@QUORATE_SLICE=$(SLICE) e2e/stack/kubernetes.sh $(ARGS)
+	@e2e/stack/kubernetes.sh $(ARGS)
 
 e2e-kubernetes-backup: ## Backup and restore in three real clusters
 	@e2e/stack/kubernetes.sh kubernetes::backups::
@@ -147,8 +153,7 @@ e2e-kubernetes-backup: ## Backup and restore in three real clusters
 e2e-gardener: ## gardenlet's own code, of two minors of Gardener, against quorate in a real cluster
 	@e2e/stack/gardener.sh $(ARGS)
 
-test-rbac: ## All cases of e2e-kubernetes on new clusters, and then whether the agents used exactly what the chart permits
-	@e2e/kubernetes/down.sh && e2e/stack/kubernetes.sh
+test-rbac: e2e-kubernetes ## The same as make e2e-kubernetes, in which each case checks the permissions of the agents
 
 lint-charts: ## The charts under real helm: lint, schema, goldens, permissions, alerts
 	@e2e/charts/lint.sh

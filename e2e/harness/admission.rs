@@ -9,7 +9,7 @@ use quorate_link::pki::Pair;
 use quorate_link::tls::pem;
 use walkdir::WalkDir;
 
-use crate::impostor::handshake;
+use crate::impostor::Port;
 
 /// A reset can overtake the alert with which a server refuses.
 const ATTEMPTS: usize = 20;
@@ -37,7 +37,7 @@ impl KeyPairs {
     }
 
     /// Those that a port admits. Only a TLS alert counts as a refusal, so that a closed port proves nothing.
-    pub async fn admitted(&self, address: &str) -> Result<Vec<&Path>> {
+    pub async fn admitted(&self, port: &Port) -> Result<Vec<&Path>> {
         // The handshake needs some root, and accepts any server.
         let is_root = |cert: &&PathBuf| pem::read(cert).and_then(|text| pem::roots(cert, &text)).is_ok();
         let roots =
@@ -45,11 +45,11 @@ impl KeyPairs {
         let mut admitted = Vec::new();
         for (origin, pair) in &self.all {
             for attempt in 1.. {
-                match handshake(address, &rustls::version::TLS13, roots, pair).await {
+                match port.handshake(&rustls::version::TLS13, roots, pair).await {
                     Ok(_) => admitted.push(origin.as_path()),
                     Err(error) if format!("{error:#}").contains("received fatal alert") => {}
                     Err(error) if attempt == ATTEMPTS => {
-                        return Err(error.context(format!("{} at {address}", origin.display())));
+                        return Err(error.context(format!("{} at {port:?}", origin.display())));
                     }
                     Err(_) => {
                         tokio::time::sleep(Duration::from_millis(100)).await;

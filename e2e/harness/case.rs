@@ -2,7 +2,6 @@
 //!
 //! `QUORATE_SUITE` selects them. Without it the cases of the gate run. With `all` every case runs on one minor of etcd,
 //! and with the name of a [`Suite`] its cases run on all their minors. `QUORATE_MINORS` names other minors.
-//! `QUORATE_SLICE` adds a slice of all cases to the gate.
 
 use std::process::ExitCode;
 
@@ -14,9 +13,6 @@ use serde_json::Value;
 
 /// All minors that are supported.
 pub const ALL: &[Minor] = &[Minor::V3_5, Minor::V3_6, Minor::V3_7];
-
-/// So many consecutive slices contain every case.
-pub const SLICES: usize = 8;
 
 /// What a case has measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -82,18 +78,6 @@ impl Case {
         let usual = if self.gate.is_empty() { &[Minor::V3_6] } else { self.gate };
         let mut minors = self.among(wanted.unwrap_or(usual));
         minors.extend(self.minors.first().filter(|_| minors.is_empty()));
-        minors
-    }
-
-    /// The minors of the gate, and one more if the case with this number is in the slice. That minor changes after each
-    /// round of slices.
-    fn in_gate(&self, number: usize, slice: Option<usize>) -> Vec<Minor> {
-        let mut minors = self.among(self.gate);
-        if let Some(slice) = slice.filter(|slice| slice % SLICES == number % SLICES) {
-            let turn = ALL.iter().copied().cycle().nth(slice / SLICES % ALL.len());
-            let more = self.once(Some(turn.as_slice()));
-            minors.extend(more.into_iter().filter(|minor| !self.gate.contains(minor)));
-        }
         minors
     }
 
@@ -186,12 +170,11 @@ pub fn main<'a>(files: impl Iterator<Item = &'a Cases>) -> Result<ExitCode> {
     let parse = |text: String| text.split(',').map(|minor| Ok(minor.trim().parse()?)).collect::<Result<_>>();
     let wanted: Option<Vec<Minor>> = variable("QUORATE_MINORS").map(parse).transpose()?;
     let selection = variable("QUORATE_SUITE");
-    let slice = variable("QUORATE_SLICE").map(|text| text.parse()).transpose().context("QUORATE_SLICE")?;
-    let (mut trials, mut numbers) = (Vec::new(), 0..);
+    let mut trials = Vec::new();
     for file in files {
-        for ((name, case), number) in file.named().zip(&mut numbers) {
+        for (name, case) in file.named() {
             let minors = match selection.as_deref() {
-                None | Some("gate") => case.in_gate(number, slice),
+                None | Some("gate") => case.among(case.gate),
                 Some("all") => case.once(wanted.as_deref()),
                 Some(suite) if file.suites.contains(&Suite::named(suite)?) => {
                     case.among(wanted.as_deref().unwrap_or(ALL))
@@ -230,19 +213,6 @@ mod tests {
         assert_eq!(CASE.on(&[V3_5]).once(None), [V3_5]);
         assert_eq!(CASE.gate(&[V3_7]).once(Some(&[V3_5, V3_6])), [V3_5, V3_6]);
         assert_eq!(CASE.on(&[V3_6]).once(Some(&[V3_7])), [V3_6]);
-    }
-
-    #[test]
-    fn eight_consecutive_slices_contain_every_case_and_three_rounds_every_minor() {
-        for (number, first) in (0..20).flat_map(|number| (0..30).map(move |first| (number, first))) {
-            let runs = |case: Case, slices| -> Vec<Minor> {
-                (first..first + slices).flat_map(|slice| case.in_gate(number, Some(slice))).collect()
-            };
-            assert_eq!(runs(CASE, 8).len(), 1);
-            assert_eq!(runs(CASE.on(&[V3_5]), 8), [V3_5]);
-            assert!(ALL.iter().all(|minor| runs(CASE, 24).contains(minor)));
-            assert!(runs(CASE.gate(&[V3_7]), 1).contains(&V3_7));
-        }
     }
 
     #[test]

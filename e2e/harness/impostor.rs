@@ -34,35 +34,67 @@ pub async fn handshake(
     roots: &Path,
     leaf: &Pair,
 ) -> Result<Vec<u8>> {
-    let trusted = pem::roots(roots, &pem::read(roots)?)?;
-    let (cert, key) = (pem::read(&leaf.cert)?, pem::read(&leaf.key)?);
-    let certified = pem::certified_key((&leaf.cert, &cert), (&leaf.key, &key))?;
-    let verifier =
-        rustls::client::WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), crypto::provider());
-    let mut config = ClientConfig::builder_with_provider(crypto::provider())
-        .with_protocol_versions(&[version])?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyServer(verifier.build()?)))
-        .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified)));
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    let mut answer = exchange(address, config.clone()).await?;
-    // The peer port of etcd 3.5 agrees to HTTP/2, but answers only HTTP/1.1.
-    if answer.is_empty() {
-        config.alpn_protocols.clear();
-        answer = exchange(address, config).await.unwrap_or_default();
+    Port::at(address).handshake(version, roots, leaf).await
+}
+
+/// A TLS port, or one of several behind a gateway.
+#[derive(Debug)]
+pub struct Port {
+    /// The address to connect to.
+    pub address: String,
+    /// The name by which a gateway routes.
+    pub name: String,
+    /// Whether HTTP/2 is offered, by which a gateway tells clients from peers.
+    pub http2: bool,
+}
+
+impl Port {
+    /// One that is reached directly.
+    pub fn at(address: &str) -> Self {
+        Self { address: address.to_owned(), name: "quorate.test".to_owned(), http2: true }
     }
-    if answer.is_empty() {
-        bail!("closed");
+
+    /// See [`handshake`].
+    pub async fn handshake(
+        &self,
+        version: &'static SupportedProtocolVersion,
+        roots: &Path,
+        leaf: &Pair,
+    ) -> Result<Vec<u8>> {
+        let trusted = pem::roots(roots, &pem::read(roots)?)?;
+        let (cert, key) = (pem::read(&leaf.cert)?, pem::read(&leaf.key)?);
+        let certified = pem::certified_key((&leaf.cert, &cert), (&leaf.key, &key))?;
+        let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
+            Arc::new(trusted),
+            crypto::provider(),
+        );
+        let mut config = ClientConfig::builder_with_provider(crypto::provider())
+            .with_protocol_versions(&[version])?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AnyServer(verifier.build()?)))
+            .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified)));
+        config
+            .alpn_protocols
+            .extend(self.http2.then(|| b"h2".to_vec()).into_iter().chain([b"http/1.1".to_vec()]));
+        let mut answer = exchange(self, config.clone()).await?;
+        // The peer port of etcd 3.5 agrees to HTTP/2, but answers only HTTP/1.1.
+        if answer.is_empty() {
+            config.alpn_protocols.clear();
+            answer = exchange(self, config).await.unwrap_or_default();
+        }
+        if answer.is_empty() {
+            bail!("closed");
+        }
+        Ok(answer)
     }
-    Ok(answer)
 }
 
 /// The beginning of the answer to a request in the negotiated protocol; empty if the server closes the connection.
-async fn exchange(address: &str, config: ClientConfig) -> Result<Vec<u8>> {
-    let stream = TcpStream::connect(address).await?;
+async fn exchange(port: &Port, config: ClientConfig) -> Result<Vec<u8>> {
+    let stream = TcpStream::connect(&port.address).await?;
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     let exchange = async {
-        let mut stream = connector.connect(ServerName::try_from("quorate.test")?, stream).await?;
+        let mut stream = connector.connect(ServerName::try_from(port.name.clone())?, stream).await?;
         // With TLS 1.3 the client completes the handshake before the server rejects its certificate.
         let request: &[u8] = match stream.get_ref().1.alpn_protocol() {
             Some(b"h2") => b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",

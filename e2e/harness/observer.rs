@@ -17,7 +17,7 @@ use crate::process::{Kind, Process};
 use crate::sites::FEDERATION;
 use crate::watch::Watch;
 pub use calls::{Calls, metrics};
-pub use logs::{Added, EXTERNAL_TOKEN, Started, is_new};
+pub use logs::{Added, EXTERNAL_TOKEN, Logs, Started, is_new};
 
 /// Poll interval: every state between two membership changes lasts for seconds.
 const EVERY: Duration = Duration::from_millis(250);

@@ -25,6 +25,11 @@ pub fn released() -> Result<PathBuf> {
     provided("released.sh", &[])
 }
 
+/// The `quorate` of version 0.2, whose certificates name no federation.
+pub fn unscoped() -> Result<PathBuf> {
+    provided("released.sh", &["472be08"])
+}
+
 /// The folder with `etcd`, `etcdctl` and `etcdutl` of a minor.
 pub fn etcd(minor: Minor) -> Result<PathBuf> {
     provided("etcd.sh", &["--tools", &minor.to_string()])

@@ -10,8 +10,8 @@ use quorate_link::clock::Clock;
 struct Log {
     /// When write i was acknowledged.
     acknowledged: Vec<Duration>,
-    errors: Vec<String>,
-    first_failure: Option<Timestamp>,
+    /// When each attempt failed, on the clock of the machine, and why.
+    errors: Vec<(Timestamp, String)>,
 }
 
 /// The log of one client. Clones share it.
@@ -44,14 +44,12 @@ impl Progress {
 
     /// Records a failed attempt.
     pub fn failed(&self, error: String) {
-        let mut log = self.log();
-        log.errors.push(error);
-        log.first_failure.get_or_insert_with(Timestamp::now);
+        self.log().errors.push((Timestamp::now(), error));
     }
 
     /// When the first attempt failed, on the clock of the machine.
     pub fn first_failure(&self) -> Option<Timestamp> {
-        self.log().first_failure
+        self.log().errors.first().map(|(at, _)| *at)
     }
 
     /// Number of failed attempts.
@@ -64,14 +62,14 @@ impl Progress {
         self.log().acknowledged.len()
     }
 
-    /// The errors of all failed attempts.
-    pub fn errors(&self) -> Vec<String> {
+    /// The times and errors of all failed attempts.
+    pub fn errors(&self) -> Vec<(Timestamp, String)> {
         self.log().errors.clone()
     }
 
     /// The error of the last failed attempt.
     pub fn last_error(&self) -> Option<String> {
-        self.log().errors.last().cloned()
+        self.log().errors.last().map(|(_, error)| error.clone())
     }
 
     /// The longest gap that ended after `since`. The current gap counts up to now.

@@ -1,8 +1,9 @@
 //! Verifies the data at the end: every acknowledged key through every voter, and equal hashes.
 
+use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, ensure};
 use quorate_link::etcd::EtcdClient;
 
 use crate::writer::{PREFIX, key, value};
@@ -22,6 +23,18 @@ pub struct Proof {
     /// The hash that all voters have.
     pub hash: u32,
 }
+
+/// Voters have different data at the same revision.
+#[derive(Debug)]
+pub struct Differ(String);
+
+impl fmt::Display for Differ {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the data of the voters differs at {}", self.0)
+    }
+}
+
+impl std::error::Error for Differ {}
 
 /// Reads all of the first `acknowledged` keys through each voter and compares the hashes of all voters.
 pub async fn verify(voters: &[EtcdClient], acknowledged: usize) -> Result<Proof> {
@@ -72,8 +85,10 @@ async fn hashes(voters: &[EtcdClient]) -> Result<(i64, u32)> {
         all.push((voter.endpoint().to_owned(), hash.hash, hash.compact_revision));
     }
     let (_, hash, compacted) = all.first().context("no voters")?.clone();
-    if all.iter().any(|(_, other, at)| (*other, *at) != (hash, compacted)) {
-        bail!("the data of the voters differs at revision {revision}: {all:?}");
-    }
+    ensure!(
+        all.iter().all(|(.., at)| *at == compacted),
+        "the voters have compacted to different revisions: {all:?}"
+    );
+    ensure!(all.iter().all(|(_, other, _)| *other == hash), Differ(format!("revision {revision}: {all:?}")));
     Ok((revision, hash))
 }

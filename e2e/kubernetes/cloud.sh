@@ -159,21 +159,25 @@ rm -f "$pipe"
 mkfifo "$pipe"
 exec 3<>"$pipe"
 rm -f "$pipe"
-for what in services persistentvolumeclaims persistentvolumes; do
+for what in 'services --field-selector=spec.type=LoadBalancer' nodes persistentvolumeclaims persistentvolumes; do
   while :; do
-    kubectl get "$what" --all-namespaces --watch -o name >&3 || true
+    # shellcheck disable=SC2086 # words on purpose
+    kubectl get $what --all-namespaces --watch -o name >&3 || true
     sleep 1
   done &
 done
 
+timeout=5
 while :; do
-  # Nodes and endpoints are checked only after the timeout.
-  if read -r -t 5 -u 3; then
+  if read -r -t $timeout -u 3; then
     while read -r -t 0.1 -u 3; do :; done
   fi
+  timeout=5
   state=$(kubectl --request-timeout=5s get services,nodes,persistentvolumeclaims,persistentvolumes --all-namespaces \
     -o "go-template=$template") || continue
   state=$'\n'$state
   provision || printf 'volumes: failed, trying again\n'
   balance || printf 'load balancers: failed, trying again\n'
+  # Endpoints are not watched, and a request that has failed is repeated only after the timeout.
+  grep -qE '^claim | LoadBalancer .*( Local | -$)' <<<"$state" || timeout=30
 done

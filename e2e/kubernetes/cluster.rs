@@ -86,6 +86,11 @@ impl Cluster {
         format!("10.99.0.{}", self.index * 10 + 1)
     }
 
+    /// The address of the load balancer of its gateway.
+    pub(crate) fn gateway(&self) -> String {
+        format!("10.99.{}.200", self.index)
+    }
+
     /// The network namespace of its first node: Services are known only in a node.
     pub(crate) fn network(&self) -> PathBuf {
         PathBuf::from(format!("/run/netns/quorate-{}-1", self.name))
@@ -175,12 +180,6 @@ impl Cluster {
         let mut command = Command::new(&self.all.quorate);
         command.env("KUBECONFIG", &self.all.kubeconfig);
         command
-    }
-
-    /// The audit log of its API server.
-    pub(crate) fn audit(&self) -> Result<String> {
-        let path = self.folder()?.join(&self.name).join("logs/audit.log");
-        std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
 
     /// Controls the machines of the cluster and its links to the others: `stop`, `start`, `cut`, `mend`, `repair`.

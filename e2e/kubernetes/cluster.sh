@@ -13,6 +13,9 @@
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 
+# The control planes share a few processors and plenty of memory. Containers do not inherit this.
+export GOGC=400
+
 usage() { die "usage: cluster.sh up NAME INDEX [NODES] | down NAME | stop|start NAME [apiserver] | cut|mend|repair NAME | load NAME ARCHIVE..."; }
 
 node_ip() { printf '10.99.0.%d' $((index * 10 + $1)); }
@@ -191,6 +194,42 @@ claim() { # call it locked
   printf 'index=%d\nnodes=%d\nprograms=%q\netcd=%q\nimages=%q\n' "$index" "$nodes" "$programs" "$etcd" "$images" >"$dir/cluster"
 }
 
+# Importing is most of the time that a node needs to start. So one containerd does it for all, once for these archives.
+import_images() { # FOLDER
+  local archive
+  rm -rf "$1" && mkdir -p "$1"/{logs,pids}
+  printf 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]\n' >"$1/config.toml"
+  launch "$1" containerd unshare --pid --fork --kill-child \
+    containerd --config "$1/config.toml" --root "$1/root" --state "$dir/import" --address "$dir/import.sock"
+  trap 'finish KILL 0 "$imported/pids/containerd"' EXIT
+  within 60 "containerd (see $1/logs)" test -S "$dir/import.sock"
+  for archive in "$images"/*.tar; do
+    # Unpacked when a container first needs it: most nodes need few of them.
+    ctr --address "$dir/import.sock" --namespace k8s.io images import --no-unpack "$archive" >/dev/null ||
+      die "containerd does not take $archive"
+  done
+}
+
+give_images() {
+  local imported=$images/.imported archives node store
+  exec 8>"$images/.lock"
+  flock 8
+  archives=$(stat -L -c '%n %s %y' "$images"/*.tar)
+  if [[ $(cat "$imported/archives" 2>/dev/null) != "$archives" ]]; then
+    (import_images "$imported")
+    printf '%s\n' "$archives" >"$imported/archives"
+  fi
+  for ((node = 1; node <= nodes; node++)); do
+    store=$dir/node-$node/containerd
+    mkdir -p "$store"
+    cp -a "$imported"/root/io.containerd.metadata.v1.bolt "$store"
+    # A blob never changes, so the nodes can share it.
+    cp -a --link "$imported"/root/io.containerd.content.v1.content "$store" 2>/dev/null ||
+      cp -a "$imported"/root/io.containerd.content.v1.content "$store"
+  done
+  exec 8>&-
+}
+
 up() {
   local node start=$SECONDS archives
   [[ $# -eq 1 || $# -eq 2 ]] || usage
@@ -209,6 +248,7 @@ up() {
     mkdir -p "$dir/node-$node/logs"
   done
   trap 'say "$name: not up; its logs are in $dir/logs and $dir/node-*/logs, cluster.sh down $name removes it"' EXIT
+  give_images
   make_pki
   switch_on
   kubectl -n kube-system rollout status deployment/coredns --timeout=120s --request-timeout=0 >/dev/null ||

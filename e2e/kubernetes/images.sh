@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # images.sh [--out FOLDER] [IMAGE...]: writes the image archives that a cluster here needs (default: all of them, into
 # target/images) and prints the path of each. Images: quorate etcd-3.5 etcd-3.6 etcd-3.7 pause coredns gofakes3
-# kube-apiserver; and only on request released, the quorate of the last release.
+# kube-apiserver; and only on request released, the quorate of version 0.2.
 # An archive whose input did not change stays as it is. QUORATE_PROFILE=dev builds quorate faster and with crash points,
 # as the suites run it. `ctr images import` reads these archives, as does any tool that copies them to a registry.
 # shellcheck source=e2e/stack/lib.sh
@@ -69,7 +69,7 @@ for what in "$@"; do
       image quorate quorate.test/quorate:dev --user 65532:65532 /quorate "$program=/quorate"
       ;;
     released)
-      program=$("$stack/released.sh")
+      program=$("$stack/released.sh" 472be08)
       image released quorate.test/quorate:released --user 65532:65532 /quorate "$program=/quorate"
       ;;
     etcd-*)

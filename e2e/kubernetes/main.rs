@@ -6,12 +6,18 @@ mod bare;
 mod bucket;
 mod case;
 mod cases;
+mod cilium;
 mod cluster;
 mod dns;
+mod faults;
 mod issuer;
 mod mesh;
 mod namespaces;
+mod own;
 mod ports;
+mod rights;
+mod rules;
+mod server;
 mod traefik;
 mod users;
 mod writer;
@@ -19,27 +25,22 @@ mod writes;
 
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
+use anyhow::Context as _;
 use libtest_mimic::{Arguments, Trial};
 use quorate_harness::case::causes;
 
 use crate::cluster::Clusters;
 
-fn main() -> Result<ExitCode> {
-    let listed = || cases::baseline_exists().map_err(|error| causes(&error).into());
+fn main() -> ExitCode {
+    let listed = || cases::listed_ones_exist().map_err(|error| causes(&error).into());
     let mut trials = vec![Trial::test("kubernetes::tools::every_listed_case_exists", listed)];
-    if let Some(all) = Clusters::of_environment() {
-        let slice = std::env::var("QUORATE_SLICE").ok().filter(|text| !text.is_empty());
-        let only_gate = slice.as_deref() == Some("gate");
-        let slice =
-            slice.filter(|_| !only_gate).map(|text| text.parse()).transpose().context("QUORATE_SLICE")?;
-        let wanted = cases::all()
-            .enumerate()
-            .filter(|(number, case)| if only_gate { case.gate } else { case.is_in(*number, slice) });
-        trials.extend(wanted.map(|(_, case)| {
-            let all = all.clone();
-            Trial::test(case.test_name(), move || case.run(&all).map_err(|error| causes(&error).into()))
+    if let Ok(selection) = std::env::var("QUORATE_KUBERNETES_CASES") {
+        trials.extend(cases::all().filter(|case| case.is_in(&selection)).map(|case| {
+            Trial::test(case.test_name(), move || {
+                let all = Clusters::of_environment().context("no clusters are up: run make e2e-kubernetes");
+                all.and_then(|all| case.run(&all)).map_err(|error| causes(&error).into())
+            })
         }));
     }
-    Ok(libtest_mimic::run(&Arguments::from_args(), trials).exit_code())
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

@@ -1,14 +1,15 @@
-//! Agents in their clusters, installed as users install them: with `helm install`, and with each other's roots.
+//! Agents in their clusters, installed as users install them: by `quorate mesh install`, and behind gateways.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::namespaces;
-use crate::ports::MESH_PORT;
+use crate::ports::{GATEWAY_PORT, MESH_PORT};
 
 /// The mesh of the tests.
 pub(crate) const MESH: &str = "6f0c8d1e-0000-4000-8000-000000000001";
@@ -19,13 +20,58 @@ const GONE: Duration = Duration::from_mins(5);
 /// How long an agent may take to come up.
 const UP: Duration = Duration::from_mins(3);
 
+/// What the second name of each image of etcd ends with (node.sh).
+pub(crate) const SECOND_TAG: &str = "-again";
+
+/// How the clusters reach each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exposure {
+    Gateway,
+    NodePort,
+}
+
+static EXPOSURE: OnceLock<Exposure> = OnceLock::new();
+
+/// Names that of the case that this process runs.
+pub(crate) fn set_exposure(exposure: Exposure) -> Result<()> {
+    EXPOSURE.set(exposure).ok().context("each case needs its own process: run them with make e2e-kubernetes")
+}
+
+pub(crate) fn exposure() -> Exposure {
+    EXPOSURE.get().copied().unwrap_or(Exposure::Gateway)
+}
+
+/// The section `mesh` of the values. With a gateway it is what `mesh install` writes.
+fn mesh_values(cluster: &Cluster, others: &[Cluster], build: &Value) -> Value {
+    let gateway = json!({"service": {"loadBalancerIP": cluster.gateway()}, "podAnnotations": build});
+    let mut mesh = json!({"id": MESH, "trustDomain": "quorate.test", "gateway": gateway});
+    let mut peers: Vec<&Cluster> = others.iter().collect();
+    if exposure() == Exposure::Gateway {
+        peers.extend(others.first().map(|_| cluster));
+        peers.sort_by_key(|peer| &peer.name);
+    } else {
+        mesh["service"] = json!({"type": "NodePort", "nodePort": MESH_PORT});
+    }
+    mesh["exposure"] = json!({"mode": format!("{:?}", exposure())});
+    mesh["peers"] = peers.iter().map(|peer| json!({"name": peer.name, "endpoint": endpoint(peer)})).collect();
+    mesh
+}
+
+/// Where other clusters reach the active agent of this one.
+pub(crate) fn endpoint(cluster: &Cluster) -> String {
+    match exposure() {
+        Exposure::Gateway => format!("{}:{GATEWAY_PORT}", cluster.gateway()),
+        Exposure::NodePort => format!("{}:{MESH_PORT}", cluster.node()),
+    }
+}
+
 /// The values of one cluster's release.
 pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
     // The versions in the images: `QUORATE_ETCD_VERSIONS=3.5=3.5.35,3.6=3.6.16`.
     let versions = std::env::var("QUORATE_ETCD_VERSIONS").unwrap_or_default();
     let versions = versions.split(',').filter_map(|pair| pair.split_once('='));
-    let peer =
-        |other: &Cluster| json!({"name": other.name, "endpoint": format!("{}:{MESH_PORT}", other.node())});
+    // Another image or chart under the same name restarts the pods of clusters that are up already.
+    let build = json!({"quorate.test/build": std::env::var("QUORATE_BUILD").unwrap_or_default()});
     let images: serde_json::Map<String, Value> = versions
         .map(|(minor, version)| (minor.to_owned(), json!(format!("quorate.test/etcd:{version}"))))
         .collect();
@@ -37,15 +83,9 @@ pub(crate) fn values(cluster: &Cluster, others: &[Cluster]) -> Value {
     json!({
         "cluster": {"name": cluster.name, "zones": cluster.zones()},
         "image": image,
-        "mesh": {
-            "id": MESH, "trustDomain": "quorate.test",
-            "service": {"type": "NodePort", "nodePort": MESH_PORT},
-            "exposure": {"mode": "NodePort"},
-            "peers": others.iter().map(peer).collect::<Vec<_>>(),
-        },
+        "mesh": mesh_values(cluster, others, &build),
         "backups": {"endpoints": true},
-        // Another image or chart under the same name restarts the agents of clusters that are up already.
-        "podAnnotations": {"quorate.test/build": std::env::var("QUORATE_BUILD").unwrap_or_default()},
+        "podAnnotations": build,
         "members": {
             "etcdImages": images,
             "storage": {"size": "1Gi"},
@@ -93,9 +133,9 @@ pub(crate) async fn change_values(clusters: &[Cluster], change: impl Fn(&mut Val
     try_join_all(clusters.iter().map(changed)).await.map(drop)
 }
 
-/// Waits until the agents of a namespace are rolled out.
+/// Waits until the agents and gateways of a namespace are rolled out.
 pub(crate) async fn rolled_out(cluster: &Cluster, namespace: &str) -> Result<()> {
-    let all = ["rollout", "status", "statefulset", "-l", "app.kubernetes.io/name=quorate"];
+    let all = ["rollout", "status", "statefulset,deployment", "-l", "app.kubernetes.io/name=quorate"];
     cluster.kubectl(&[&all[..], &["-n", namespace, "--timeout=180s"]].concat()).await.map(drop)
 }
 
@@ -137,6 +177,13 @@ async fn installed(cluster: &Cluster, values: &Value) -> bool {
 
 /// Ensures that all clusters have agents with the usual values, whatever an earlier case has made of them.
 pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
+    let namespaces =
+        try_join_all(clusters.iter().map(|cluster| cluster.get("", "namespace", SYSTEM))).await?;
+    // The program has its own charts, so those of `make dist` are installed with Helm.
+    let own_charts = std::env::var_os("QUORATE_DIST").is_none();
+    if own_charts && exposure() == Exposure::Gateway && namespaces.iter().all(Option::is_none) {
+        return install_as_users_do(clusters).await;
+    }
     let usual = async |cluster: &Cluster| {
         let values = values_beside(clusters, cluster);
         if !installed(cluster, &values).await {
@@ -147,6 +194,29 @@ pub(crate) async fn ready(clusters: &[Cluster]) -> Result<()> {
     };
     try_join_all(clusters.iter().map(usual)).await?;
     connect(clusters).await
+}
+
+/// `mesh install` finds out by itself the names, the zones, the mode of exposure and the addresses of the peers.
+async fn install_as_users_do(clusters: &[Cluster]) -> Result<()> {
+    let (folder, mut flags) = (tempfile::tempdir()?, Vec::new());
+    for cluster in clusters {
+        let (mut given, file) = (values_beside(clusters, cluster), folder.path().join(&cluster.name));
+        for (section, field) in [("", "cluster"), ("/mesh", "exposure"), ("/mesh", "peers")] {
+            given.pointer_mut(section).and_then(Value::as_object_mut).map(|section| section.remove(field));
+        }
+        std::fs::write(&file, given.to_string())?;
+        flags.push(format!("--values={}={}", cluster.name, file.display()));
+    }
+    install_command(clusters, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    for cluster in clusters {
+        let usual = values_beside(clusters, cluster);
+        ensure!(
+            installed(cluster, &usual).await,
+            "mesh install has given {} other values than {usual}",
+            cluster.name
+        );
+    }
+    Ok(())
 }
 
 /// Lets the agents of all clusters trust each other.
@@ -190,6 +260,16 @@ pub(crate) async fn main(clusters: &[Cluster]) -> Result<()> {
         cluster.apply(&text).await?;
     }
     until_settled(clusters, MAIN, 3, UP).await
+}
+
+/// `kubectl scale` of that federation in each cluster; waits for so many voters.
+pub(crate) async fn scale(clusters: &[Cluster], voters: u64) -> Result<()> {
+    for cluster in clusters {
+        cluster
+            .kubectl(&["scale", "federatedetcd", MAIN, "-n", namespace(), &format!("--replicas={voters}")])
+            .await?;
+    }
+    until_settled(clusters, MAIN, voters, Duration::from_mins(5)).await
 }
 
 /// A federation of the case, as the commands name it.
@@ -289,7 +369,7 @@ pub(crate) async fn delete_all(clusters: &[Cluster], names: &[&str]) -> Result<(
 }
 
 /// Deletes federations in all clusters, without waiting for their end.
-pub(crate) async fn begin_deletion(clusters: &[Cluster], names: &[&str]) -> Result<()> {
+async fn begin_deletion(clusters: &[Cluster], names: &[&str]) -> Result<()> {
     for cluster in clusters {
         let delete = ["delete", "federatedetcd", "-n", namespace(), "--wait=false", "--ignore-not-found"];
         cluster.kubectl(&[&delete[..], names].concat()).await?;

@@ -20,18 +20,25 @@ pub(crate) async fn create(cluster: &Cluster, name: &str) -> Result<()> {
     cluster.apply(&object.to_string()).await
 }
 
-/// Stops what runs in those of one case, or in all that killed cases have left.
+/// Deletes the servers that a case has started. A pod without a controller would stop the drain of a later case.
+pub(crate) async fn stop_servers(cluster: &Cluster, namespace: &str, wait: bool) -> Result<()> {
+    let wait = format!("--wait={wait}");
+    cluster
+        .kubectl(&["delete", "pods", "-l", "app", "-n", namespace, "--grace-period=1", &wait])
+        .await
+        .map(drop)
+}
+
+/// Stops what runs in those of one case, or in those of all other cases than this one.
 pub(crate) async fn end(clusters: &[Cluster], case: Option<&str>) -> Result<()> {
-    let labels = format!("!{ENDED},{CASE}{}", case.map(|case| format!("={case}")).unwrap_or_default());
+    let which = case.map_or_else(|| format!("!={}", namespace()), |case| format!("={case}"));
+    let labels = format!("!{ENDED},{CASE},{CASE}{which}");
     let in_cluster = async |cluster: &Cluster| {
         for name in cluster.names("", "namespace", &labels).await? {
             let all = ["federatedetcds", "--all", "-n", &name];
             cluster.kubectl(&[&["annotate"], &all[..], &["quorate.dev/orphan-"]].concat()).await?;
             cluster.kubectl(&[&["delete"], &all[..], &["--wait=false"]].concat()).await?;
-            // The servers of the case. A pod without a controller would stop the drain of a later one.
-            cluster
-                .kubectl(&["delete", "pods", "-l", "app", "-n", &name, "--grace-period=1", "--wait=false"])
-                .await?;
+            stop_servers(cluster, &name, false).await?;
             cluster.kubectl(&["label", "--overwrite", "namespace", &name, &format!("{ENDED}=true")]).await?;
         }
         anyhow::Ok(())

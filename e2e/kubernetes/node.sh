@@ -103,13 +103,6 @@ apiserver_ready() { "$programs/kubectl" --kubeconfig "$dir/kubeconfig" --request
 
 keep_running containerd containerd --config "$dir/containerd.toml"
 within 60 "$node: containerd" runtime_ready
-for archive in "$images"/*.tar; do
-  mark=$dir/.$(basename "$archive").loaded # a node keeps its images when it is switched off
-  [[ ! -e $mark ]] || continue
-  # Unpacked when a container first needs it: most nodes need few of them.
-  ctr images import --no-unpack "$archive" >/dev/null || die "$node: containerd does not take $archive"
-  : >"$mark"
-done
 # The same under a second name: the next patch of a minor is another image, and there is only one of each here.
 for image in $(ctr images list --quiet | grep '^quorate.test/etcd:[0-9.]*$'); do
   ctr images tag --force "$image" "$image-again" >/dev/null || die "$node: containerd does not name $image again"

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use quorate_harness::sites::LoggedEvent;
-use quorate_harness::verify::verify;
+use quorate_harness::verify::{Differ, verify};
 use quorate_link::etcd::{EtcdClient, Unknown};
 use quorate_link::pki::Pair;
 use quorate_link::shutdown::Shutdown;
@@ -31,6 +32,20 @@ const ANSWER: Duration = Duration::from_secs(2);
 
 /// What h2 says of a request after the last one that a server has accepted in its graceful shutdown.
 const GOAWAY: &str = "connection error received: not a result of an error";
+
+/// How far from a failed attempt the new term may be seen that explains it: the deadline of a write, and a slow answer.
+const NEAR: SignedDuration = SignedDuration::from_secs(3);
+
+static READ_BACK: AtomicUsize = AtomicUsize::new(0);
+
+/// The acknowledged writes that this case has found again.
+pub(crate) fn read_back() -> usize {
+    READ_BACK.load(Ordering::Relaxed)
+}
+
+pub(crate) fn note_read_back(writes: usize) {
+    READ_BACK.fetch_add(writes, Ordering::Relaxed);
+}
 
 /// Acknowledged writes that are not there any more.
 #[derive(Debug)]
@@ -63,9 +78,30 @@ pub(crate) struct Writes {
     /// Clusters whose writers are not measured, because the case disconnects them from etcd.
     left_out: BTreeSet<String>,
     clients: Clients,
-    /// The fewest voters that answered at one time.
-    fewest: Arc<AtomicUsize>,
+    samples: Samples,
     sampling: Shutdown,
+}
+
+/// What the voters have answered.
+struct Sampled {
+    /// The fewest that answered at one time, and knew a leader.
+    fewest: usize,
+    /// When each raft term was seen first.
+    terms: BTreeMap<u64, Timestamp>,
+}
+
+#[derive(Clone)]
+struct Samples(Arc<Mutex<Sampled>>);
+
+impl Samples {
+    fn lock(&self) -> MutexGuard<'_, Sampled> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether another leader was elected at about this time.
+    fn leader_moved(&self, at: Timestamp) -> bool {
+        self.lock().terms.values().skip(1).any(|seen| seen.duration_since(at).abs() <= NEAR)
+    }
 }
 
 /// The results of writers that have stopped.
@@ -81,22 +117,28 @@ fn is_dropped(error: &str) -> bool {
 }
 
 /// Asks all voters at once, ten times a second.
-fn sample(clients: Vec<EtcdClient>, fewest: Arc<AtomicUsize>) -> Shutdown {
+fn sample(clients: Vec<EtcdClient>, samples: Samples) -> Shutdown {
     let shutdown = Shutdown::new();
     let answers = shutdown.clone();
     shutdown.spawn_until(async move {
         let mut beat = tokio::time::interval(SAMPLE);
         loop {
             beat.tick().await;
-            let (clients, fewest) = (clients.clone(), Arc::clone(&fewest));
+            let (clients, samples) = (clients.clone(), samples.clone());
             // The next sample does not wait for these answers.
             answers.spawn_until(async move {
-                let leads = clients
-                    .iter()
-                    .map(|client| client.with_deadline(ANSWER))
-                    .map(async |client| client.status().await.is_ok_and(|status| status.leader != 0));
-                let answers = futures::future::join_all(leads).await;
-                fewest.fetch_min(answers.into_iter().filter(|leads| *leads).count(), Ordering::Relaxed);
+                let follows = async |client: &EtcdClient| {
+                    let status = client.with_deadline(ANSWER).status().await.ok()?;
+                    samples.lock().terms.entry(status.header.raft_term).or_insert_with(Timestamp::now);
+                    (status.leader != 0).then_some(())
+                };
+                let following = futures::future::join_all(clients.iter().map(follows))
+                    .await
+                    .into_iter()
+                    .flatten()
+                    .count();
+                let mut all = samples.lock();
+                all.fewest = all.fewest.min(following);
             });
         }
     });
@@ -158,10 +200,11 @@ impl Writes {
             until("an answer of each voter", SOON, async || Ok(Some(client.status().await?))).await?;
         }
         let writers = clients.write(clusters, federation).await?;
-        let fewest = Arc::new(AtomicUsize::new(clients.members.len()));
-        let sampling = sample(clients.members.clone(), Arc::clone(&fewest));
+        let samples =
+            Samples(Arc::new(Mutex::new(Sampled { fewest: clients.members.len(), terms: BTreeMap::new() })));
+        let sampling = sample(clients.members.clone(), samples.clone());
         let (written, left_out) = (Written::default(), BTreeSet::new());
-        let started = Self { writers, written, left_out, clients, fewest, sampling };
+        let started = Self { writers, written, left_out, clients, samples, sampling };
         started.go_on().await?;
         Ok(started)
     }
@@ -172,7 +215,7 @@ impl Writes {
         self.stop().await?;
         self.writers = clients.write(clusters, federation).await?;
         self.sampling.start();
-        self.sampling = sample(clients.members.clone(), Arc::clone(&self.fewest));
+        self.sampling = sample(clients.members.clone(), self.samples.clone());
         self.clients = clients;
         Ok(())
     }
@@ -197,14 +240,19 @@ impl Writes {
         self.writers.iter().filter(early).try_for_each(Writer::none_failed)
     }
 
-    /// Fails for any failed attempt but the one that etcd drops at a move of leadership: silently if a follower
-    /// has forwarded it, otherwise with an error. Returns how many it has dropped.
+    /// Fails if an attempt of a running writer has failed.
+    pub(crate) fn none_failed(&self) -> Result<()> {
+        self.writers.iter().try_for_each(Writer::none_failed)
+    }
+
+    /// Fails for any failed attempt but one of each writer that etcd drops at a move of leadership: silently if a follower
+    /// has forwarded it, otherwise with an error. The voters must show a new term then. Returns how many it has dropped.
     pub(crate) fn none_failed_but_dropped(&self) -> Result<usize> {
         self.dropped_apart_from(0)
     }
 
-    /// The same across one rolling restart; prints every failed attempt. A request that crosses the GOAWAY of a stopping
-    /// member was not processed: grpc-go sends it again without telling the application, but tonic reports it.
+    /// The same across one rolling restart, in which one request of each writer may also cross the GOAWAY of a stopping
+    /// member. That one was not processed. So this proves that no write fails for grpc-go, which sends it again unnoticed.
     pub(crate) fn none_failed_in_a_restart(&self) -> Result<usize> {
         self.dropped_apart_from(1)
     }
@@ -212,11 +260,14 @@ impl Writes {
     fn dropped_apart_from(&self, goaways: usize) -> Result<usize> {
         let all: Vec<_> =
             self.writers.iter().map(|writer| (writer.cluster(), writer.progress.errors())).collect();
-        eprintln!("failed attempts: {all:?}");
+        eprintln!("failed attempts: {all:?}; terms: {:?}", self.samples.lock().terms);
         let mut sum = 0;
         for (cluster, errors) in all {
-            let dropped = errors.iter().filter(|error| is_dropped(error)).count();
-            let unsent = errors.iter().filter(|error| error.ends_with(GOAWAY)).count();
+            let dropped = errors
+                .iter()
+                .filter(|(at, error)| is_dropped(error) && self.samples.leader_moved(*at))
+                .count();
+            let unsent = errors.iter().filter(|(_, error)| error.ends_with(GOAWAY)).count();
             anyhow::ensure!(
                 dropped <= 1 && unsent <= goaways && dropped + unsent == errors.len(),
                 "writes have failed in {cluster}: {errors:?}"
@@ -228,7 +279,7 @@ impl Writes {
 
     /// The fewest voters that answered at one time, and knew a leader.
     pub(crate) fn fewest(&self) -> usize {
-        self.fewest.load(Ordering::Relaxed)
+        self.samples.lock().fewest
     }
 
     /// Stops the writers, and records what was acknowledged.
@@ -272,23 +323,26 @@ impl Done {
     /// Reads everything that was acknowledged through each cluster, and compares the data of all.
     pub(crate) async fn kept(self) -> Result<Measured> {
         let (members, Written { acknowledged, gaps_ms }) = (&self.clients.members, self.written);
-        // A cluster may still be starting, and each has to answer.
+        let total = acknowledged.iter().map(|(_, count)| count).sum();
+        // A cluster may still be starting, and each has to answer. Only that is waited for: a wrong answer is final.
         let read = until("an answer of every cluster", SOON, async || {
-            let mut lost = 0;
             for member in members {
-                let mut missing = 0;
+                let mut lost = 0;
                 for (keys, count) in &acknowledged {
-                    missing += keys.missing(member, *count).await?;
+                    lost += keys.missing(member, *count).await?;
                 }
-                lost = lost.max(missing);
+                if lost > 0 {
+                    return Ok(Some(Err(Lost { lost, acknowledged: total }.into())));
+                }
             }
             // Without keys of its own it only compares the hashes of all members.
-            verify(members, 0).await.map(|_| Some(lost))
+            match verify(members, 0).await {
+                Err(error) if !error.is::<Differ>() => Err(error),
+                compared => Ok(Some(compared)),
+            }
         });
-        let lost = read.await?;
-        if lost > 0 {
-            return Err(Lost { lost, acknowledged: acknowledged.iter().map(|(_, count)| count).sum() }.into());
-        }
+        read.await??;
+        note_read_back(total);
         Ok(Measured { gaps_ms, ..Measured::default() })
     }
 }

@@ -2,7 +2,7 @@
 # build.sh [--print-dir] NAME...: builds the named programs into the cache, once, from the pinned Go modules beside this
 # script, and prints the folder of each. With --print-dir it prints and builds nothing. Names are 3.5, 3.6 and 3.7
 # (etcd, etcdctl and etcdutl of that minor), 3.6.17 and 3.7.4 (etcd, for upgrades), kubernetes, coredns, helm, promtool,
-# gofakes3 (an S3 server), bbolt, etcdbrctl, bench-backup, linear, gitops and gardener (current and previous).
+# gofakes3 (an S3 server), bbolt, etcdbrctl, bench-backup, linear, gitops, cilium and gardener (current and previous).
 # A folder's name contains a hash of the input: a new pin or Go gets its own.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
@@ -47,6 +47,7 @@ build() { # MODULE FOLDER
     gofakes3) programs=("gofakes3 github.com/johannesboyne/gofakes3/cmd/gofakes3") ;;
     gardener) programs=("current ." "previous . -modfile=previous.mod -tags=previous") ;;
     gitops) programs=("gitops .") ;;
+    cilium) programs=("load-balancer github.com/cilium/cilium/pkg/loadbalancer/repl") ;;
     linear) programs=("linear .") ;;
     bench-backup) programs=("bench-backup .") ;;
     etcdbrctl) programs=("etcdbrctl github.com/gardener/etcd-backup-restore") ;;

@@ -93,11 +93,12 @@ add gardener-extension.yaml "the registration of quorate as an extension of Gard
 {
   printf '# quorate %s\n\nMade from commit %s.\n\n| file | |\n| --- | --- |\n' "$version" "$commit"
   printf '%s\n' "${contents[@]}"
+  # shellcheck disable=SC2016 # Markdown
   printf '| `SHA256SUMS` | checksums: `sha256sum --check SHA256SUMS` |\n'
 } >"$work/dist/CONTENTS.md"
 (cd "$work/dist" && sha256sum -- * >"$work/sums" && mv "$work/sums" SHA256SUMS)
 rm -rf "$out"
 mkdir -p "$(dirname "$out")"
 mv "$work/dist" "$out"
-files=$(find "$out" -type f | wc -l)
-printf '{"folder":"%s","version":"%s","architectures":["%s"],"files":%d}\n' "$out" "$version" "$(IFS=,; sed 's/,/","/g' <<<"${names[*]}")" "$files"
+files=$(find "$out" -type f | wc -l) list=${names[*]}
+printf '{"folder":"%s","version":"%s","architectures":["%s"],"files":%d}\n' "$out" "$version" "${list// /\",\"}" "$files"

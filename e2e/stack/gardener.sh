@@ -19,8 +19,10 @@ for suite in "$@"; do
     *) die "usage: gardener.sh [current|previous|clouds|autoscaling|contract|druid|adoption|way-back]..." ;;
   esac
 done
-[[ -z $druid || (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]] ||
-  die "gardener: set QUORATE_DRUID to a folder with the programs etcd-druid and etcd-wrapper (docs/contributing/testing.md)"
+if [[ -n $druid && ! (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]]; then
+  say "gardener: not shown: set QUORATE_DRUID to a folder with the programs etcd-druid and etcd-wrapper (docs/contributing/testing.md)"
+  exit 77
+fi
 [[ $(id -u) -eq 0 ]] || die "gardener: network namespaces need root"
 "$stack/setup.sh" build cluster >/dev/null
 cd "$root"
@@ -44,6 +46,8 @@ if [[ -n $druid ]]; then
   done
 fi
 trap 'rm -rf "$work"; [[ -n ${QUORATE_KEEP:-} ]] || e2e/kubernetes/down.sh >&2' EXIT
+trap 'exit 130' HUP INT TERM
+[[ ! -e $run/kubeconfig ]] || e2e/kubernetes/down.sh >&2 # the clusters of an earlier run have the same addresses
 KUBECONFIG=$(CLUSTERS="seed:3 ${seeds[1]:-}" e2e/kubernetes/up.sh)
 # The first node of each cluster.
 declare -A node=([seed]=10.99.0.11 [second]=10.99.0.21)

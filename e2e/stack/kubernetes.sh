@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# kubernetes.sh [NAME...] [OPTION...]: the cases on Kubernetes. The last line on stdout is one JSON object, and the exit
+# kubernetes.sh [--gate] [NAME...] [OPTION...]: the cases on Kubernetes. The last line on stdout is one JSON object, and the exit
 # code is 0 only if its figures keep the limits of e2e/limits.yaml.
 #
 # NAME selects the cases whose names contain it, and the options are those with which nextest selects tests.
-# QUORATE_SLICE selects a few quick cases and an eighth of the others (`gate`: none of them), and judges no times. Clusters
+# --gate selects a few quick cases. Those of the tier for load run only if a name ends in `::load`. Clusters
 # that are up already are used and stay; others are started, and stopped at the end unless QUORATE_KEEP is set.
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/../kubernetes/lib.sh"
@@ -14,6 +14,14 @@ need_root
 PATH=$("$stack/setup.sh" build cluster nextest):$PATH
 cd "$root"
 target=$(target_dir)
+state=$(present_code)
+export QUORATE_KUBERNETES_CASES=usual
+partial=${1:+--partial}
+if [[ ${1:-} == --gate ]]; then
+  QUORATE_KUBERNETES_CASES=gate
+  shift
+fi
+[[ "$* " != *"::load "* ]] || QUORATE_KUBERNETES_CASES=load
 say "kubernetes: building"
 build quorate quorate-verdict -- --test kubernetes
 versions=
@@ -21,26 +29,35 @@ for minor in 3.5 3.6 3.7; do
   folder=$("$stack/etcd.sh" --tools "$minor")
   versions+=${versions:+,}$minor=$("$folder/etcd" --version | sed -n 's/^etcd Version: *//p')
 done
-QUORATE_HELM=$("$stack/build.sh" helm)/helm QUORATE_KUBECTL=$(programs_dir)/kubectl QUORATE_SINCE=$(date -u +%FT%T)
-export QUORATE_HELM QUORATE_KUBECTL QUORATE_SINCE QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} QUORATE_KUBECONFIG=$run/kubeconfig
+QUORATE_HELM=$("$stack/build.sh" helm)/helm QUORATE_KUBECTL=$(programs_dir)/kubectl
+export QUORATE_HELM QUORATE_KUBECTL QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} QUORATE_KUBECONFIG=$run/kubeconfig
 export QUORATE_ETCD_VERSIONS=$versions QUORATE_PROFILE=${QUORATE_PROFILE:-dev}
 tests=("${whole[@]}" --test kubernetes --profile kubernetes --cargo-quiet)
 names=$(cargo nextest list "${tests[@]}" --message-format oneline "$@")
 missing=$(unmatched "$names" "$@")
 [[ -n $names && -z $missing ]] || die "kubernetes: no case matches: ${missing:-$*}"
-partial=${1:+--partial} suite=kubernetes${QUORATE_SLICE:+-slice}
 ! grep -q '::patroni_' <<<"$names" || "$stack/patroni.sh" --install
 ! grep -q '::past::' <<<"$names" || "$stack/setup.sh" network >/dev/null
 ! grep -q '::gitops::' <<<"$names" || "$stack/build.sh" gitops >/dev/null
+! grep -qE '::cilium::|::two_commands_' <<<"$names" || "$stack/build.sh" cilium >/dev/null
 ! grep -q '_traefik' <<<"$names" || "$stack/third-party.sh" traefik >/dev/null
 
+# The cases measure the gaps of their own requests. With the weight of any other session they would wait for a processor
+# behind the pods (e2e/kubernetes/lib.sh), and count that too.
+weigh() { [[ ! -w /proc/self/autogroup ]] || echo "$1" >/proc/self/autogroup || true; }
+
 started=
+export QUORATE_BARE=$run-bare
+remove_bare() { bare_down "$QUORATE_BARE" quorate-bare && rm -rf "$QUORATE_BARE"; }
+remove_bare # the remains of a killed run
+# shellcheck disable=SC2317 # the trap calls it
 finish_all() {
-  [[ -z ${QUORATE_BARE:-} ]] || { bare_down "$QUORATE_BARE" quorate-bare && rm -rf "$QUORATE_BARE"; }
+  weigh 0
+  remove_bare
   [[ -z $started || -n ${QUORATE_KEEP:-} ]] || "$here/down.sh" >&2
 }
 trap finish_all EXIT
-trap 'exit 130' INT TERM
+trap 'exit 130' HUP INT TERM
 
 needs_release() { grep -q '::of_the_last_release' <<<"$names"; }
 clusters() {
@@ -57,7 +74,6 @@ clusters() {
   export QUORATE_BUILD QUORATE_IMAGES=$images
   if [[ ! -e $run/kubeconfig ]]; then
     started=1
-    [[ -n $partial || -n ${QUORATE_SLICE:-} ]] || export QUORATE_WHOLE=1
     CLUSTERS="east west:2 north:3" "$here/up.sh" >/dev/null
   else
     [[ $(cat "$run"/{east,west,north}/cluster 2>/dev/null | sed -n 's/^nodes=//p' | paste -sd ' ') == '1 2 3' ]] ||
@@ -72,26 +88,20 @@ clusters() {
   fi
   echo "$QUORATE_BUILD" >"$run/east/build"
 }
-! grep -qE '::(shared|alone|fresh)$' <<<"$names" || clusters
+! grep -qE '::(shared|alone|healthy|fresh|load)$' <<<"$names" || clusters
 
 if grep -q '::bare$' <<<"$names"; then
-  QUORATE_BARE=$(mktemp -d)
-  export QUORATE_BARE
   bare_up "$QUORATE_BARE" quorate-bare
   "${inside[@]}" "$QUORATE_HELM" --kubeconfig "$QUORATE_BARE/bench.kubeconfig" install quorate-crds charts/quorate-crds >/dev/null
   bare_kubectl wait --for=condition=Established crd --all >/dev/null
 fi
 
-# The cases measure the gaps of their own requests. With the weight of any other session they would wait for a processor
-# behind the pods (e2e/kubernetes/lib.sh), and count that too.
-weigh() { [[ ! -w /proc/self/autogroup ]] || echo "$1" >/proc/self/autogroup || true; }
 weigh -20
 report=$reports/kubernetes/junit.xml
 rm -f "$report"
 code=0
 # One case for each processor. The API servers get only the time that pods and cases leave: with more cases they answer
 # so late that agents lose their Leases.
-cargo nextest run "${tests[@]}" --test-threads "${QUORATE_JOBS:-$(getconf _NPROCESSORS_ONLN)}" "$@" >&2 || code=1
-weigh 0
-"$target/debug/quorate-verdict" tests "$suite" "$report" ${partial:+"$partial"} || code=1
+run_and_keep "$state" "${tests[@]}" --test-threads "${QUORATE_JOBS:-$(getconf _NPROCESSORS_ONLN)}" "$@" || code=1
+verdict tests kubernetes "$report" ${partial:+"$partial"} || code=1
 exit "$code"

@@ -83,9 +83,36 @@ build() {
   (cd "$root" && cargo build "${whole[@]}" "${targets[@]}" "${@:2}" >&2)
 }
 
+verdict() { (cd "$root" && "$(target_dir)/debug/quorate-verdict" "$@"); }
+
+# The state of the checkout, for which results are kept; call it before the cases are built. It is empty if the results
+# would not be those of the checkout.
+present_code() {
+  local variable
+  for variable in QUORATE_{BIN,DIST,ETCD_DIR,KUBERNETES_BIN}; do
+    [[ -z ${!variable:-} ]] || { say "no result is kept, because $variable is set" && return; }
+  done
+  [[ -e $root/.git ]] || { say "no result is kept, because this is no checkout of git" && return; }
+  build quorate-verdict -- --quiet
+  verdict code
+}
+
+# run_and_keep STATE ARGUMENT...: `cargo nextest run`, which keeps each result for that state of present_code. A signal
+# to the process group ends the keeping at once, so that an interrupted case does not count as a failed one.
+run_and_keep() {
+  local state=$1
+  shift
+  if [[ -z $state ]]; then
+    cargo nextest run "$@" >&2
+    return
+  fi
+  NEXTEST_EXPERIMENTAL_LIBTEST_JSON=1 cargo nextest run --message-format libtest-json-plus "$@" |
+    verdict keep <(printf %s "$state")
+}
+
 # judged SECTION COMMAND...: runs a command whose last line is JSON, and holds it to that section of e2e/limits.yaml.
 judged() {
-  build quorate-verdict && "${@:2}" | "$(target_dir)/debug/quorate-verdict" figures "$1"
+  build quorate-verdict && "${@:2}" | verdict figures "$1"
 }
 
 # unmatched LIST ARGUMENT...: prints the names before the first option that match no test in a list of nextest.

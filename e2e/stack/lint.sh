@@ -73,6 +73,24 @@ check_imports() {
   return "$found"
 }
 
+# The result of a case does not depend on the files of other subjects (e2e/verdict/results/code.rs), so it must not use them.
+check_subjects() {
+  local folder subjects subject found=0
+  for folder in e2e/cases e2e/kubernetes/cases; do
+    subjects=$(sed -nE 's/^mod (\w+);/\1/p' "$folder"/{main,mod}.rs 2>/dev/null | grep -vx support || true)
+    for subject in $subjects; do
+      ! git grep --untracked -nE "(crate::cases|super::super)::(\{.*)?\b$subject\b" -- "$folder" "$(dirname "$folder")/kubernetes/*.rs" || found=1
+      if [[ $folder == e2e/cases ]]; then
+        ! git grep --untracked -nE "crate::(\{.*)?\b$subject\b" -- "$folder" ":!$folder/$subject" || found=1
+      else
+        ! git grep --untracked -nE "super::(\{.*)?\b$subject\b" -- ":(glob)$folder/*.rs" || found=1
+      fi
+    done
+  done
+  [[ $found == 0 ]] || echo "move what several subjects need to e2e/cases/support, or beside e2e/kubernetes/main.rs"
+  return "$found"
+}
+
 # Programs and tests use the same features of each crate: otherwise everything that depends on it is built twice. The
 # crate with the end-to-end tests enables the features that are missing.
 features() { # EDGES -> each crate with its features
@@ -103,7 +121,8 @@ check_scripts() {
     bash -n "$file" || return 1
     scripts+=("$file")
   done
-  ! have shellcheck || shellcheck --external-sources --source-path="$root" "${scripts[@]}"
+  "$stack/setup.sh" shellcheck || return 1
+  shellcheck --external-sources --source-path="$root" "${scripts[@]}"
 }
 
 # Users build the image with the Dockerfile, the tests pack theirs without an engine: both must contain the same files.
@@ -191,7 +210,7 @@ check_words() {
   return "$found"
 }
 
-all=(fmt lock_file file_size links words no_unsafe scripts image_files pure_core layers imports one_crypto one_build deny clippy generated)
+all=(fmt lock_file file_size links words no_unsafe scripts image_files pure_core layers imports subjects one_crypto one_build deny clippy generated)
 [[ $# -gt 0 ]] || set -- "${all[@]}"
 for check in "$@"; do
   declare -F "check_$check" >/dev/null || die "no check $check; there are: ${all[*]}"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# released.sh: builds the program of the released commit into the cache, once, and prints its path. It is static, so that
-# it also runs in a pod.
+# released.sh [COMMIT]: builds the program of a release, by default the last one, into the cache, once, and prints its
+# path. It is static, so that it also runs in a pod.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-commit=472be08
+commit=${1:-fdb67fe7}
 
 compile() { # FOLDER
   local target crate profile=()
@@ -15,9 +15,9 @@ compile() { # FOLDER
   sed -i '/^\[profile\./,$d' "$1/source/Cargo.toml"
   sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>"$1/source/Cargo.toml"
   # A profile of their own: cargo would otherwise take today's build of a crate with the same name for a current one.
-  for crate in quorate{,-core,-api,-snapshot,-link,-member,-agent}; do
-    profile+=(--config "profile.dev.package.$crate.opt-level=1" --config "profile.dev.package.$crate.debug=false")
-  done
+  while read -r crate; do
+    profile+=(--config "profile.dev.package.$crate.debug=false")
+  done < <(awk -F '"' '/^name = / && !seen[FILENAME]++ { print $2 }' "$1"/source/src/*/Cargo.toml)
   # Only the last step decides whether a program is static, and cargo has no option for it in a whole workspace.
   cat >"$1/source/rustc" <<'END'
 #!/bin/sh

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants]: ensures that this machine has what building, testing
-# or linting needs (default: all of it but cluster and postgres, which are for the cases on Kubernetes, haproxy and mutants), and prints the folder of
+# setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants] [rsync] [shellcheck]: ensures that this machine has what building, testing
+# or linting needs (default: all of it but cluster and postgres, which are for the cases on Kubernetes, haproxy, mutants, rsync and shellcheck), and prints the folder of
 # each cargo tool, for PATH. Existing programs are left alone; to check them takes a moment. System packages come from
 # apt where there is apt; the cargo tools are built into the cache, not into ~/.cargo.
 # shellcheck source=e2e/stack/lib.sh
@@ -58,6 +58,10 @@ missing_for_cluster() {
 missing_for_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo "PostgreSQL (initdb)"; }
 
 missing_for_haproxy() { have haproxy || echo haproxy; }
+
+missing_for_rsync() { have rsync || echo rsync; }
+
+missing_for_shellcheck() { have shellcheck || echo shellcheck; }
 
 install() { # WHAT_IS_MISSING PACKAGES...: WHAT_IS_MISSING is a function that names it
   local missing apt
@@ -149,9 +153,11 @@ for part in "$@"; do
     cluster) install_without_service containerd missing_for_cluster "${cluster_packages[@]}" ;;
     haproxy) install_without_service haproxy missing_for_haproxy haproxy ;;
     postgres) install missing_for_postgres postgresql ;;
+    rsync) install missing_for_rsync rsync ;;
+    shellcheck) install missing_for_shellcheck shellcheck ;;
     nextest) nextest ;;
     deny) deny ;;
     mutants) mutants ;;
-    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants]" ;;
+    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants] [rsync] [shellcheck]" ;;
   esac
 done

@@ -46,6 +46,7 @@ case $1 in
       gofakes3) ;; # it makes its own
       moto) curl --silent --fail --retry 100 --retry-connrefused --retry-delay 1 -X PUT "http://127.0.0.1:$3/backups" ;;
       azurite)
+        # shellcheck disable=SC2016 # JavaScript
         cd "$folder" && PORT=$3 NAME=${4:-backups} node -e '
           const { BlobServiceClient } = require("@azure/storage-blob");
           const key = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";

@@ -2,7 +2,7 @@
 # test.sh SUITE [NAME...] [OPTION...]: runs tests on this machine. The last line on stdout is one JSON object, and the exit
 # code is 0 only if its figures keep the limits of e2e/limits.yaml.
 #
-# SUITE is `gate` (unit tests and the quick cases), `all` (every case on one minor of etcd), or one of the suites in
+# SUITE is `gate` (unit tests and the quick cases), `unit`, `all` (every case on one minor of etcd), or one of the suites in
 # e2e/harness/case.rs, on all minors. NAME selects the tests whose names contain it, and the options are those with which
 # nextest selects tests. QUORATE_MINORS names other minors, QUORATE_JOBS the number of parallel tests.
 # shellcheck source=e2e/stack/lib.sh
@@ -17,11 +17,12 @@ tools=$("$stack/setup.sh" build network nextest)
 export PATH="$tools:$PATH"
 cd "$root"
 target=$(target_dir)
+state=$(present_code)
 
 # A filter selects from all cases, not only from those of the gate.
 [[ $suite != gate || $# -eq 0 ]] || suite=all
 [[ $suite != gate || -z ${QUORATE_MINORS:-} ]] ||
-  die "test: the cases of the gate have fixed minors; QUORATE_MINORS is for make test ARGS=NAME and make test-all"
+  die "test: the cases of the gate have fixed minors; QUORATE_MINORS is for make test ARGS=NAME"
 # A full name, as a failed run prints it, ends in its minor.
 named=$({ grep -oE '::etcd_3_[0-9]+\b' <<<"$*" || true; } | sed 's/::etcd_3_/3./' | sort -u | paste -sd ,)
 [[ -z $named ]] || export QUORATE_MINORS=${QUORATE_MINORS:-$named}
@@ -30,6 +31,7 @@ profile=default jobs=$(cases_at_once) programs=(--test cases) filter='all()'
 backups='package(=quorate-cases) | package(=quorate-snapshot) | package(=quorate-backup)'
 case $suite in
   gate | all) [[ $# -gt 0 && $1 != -* ]] || programs=(--tests) ;;
+  unit) programs=(--tests) filter='not package(=quorate-cases)' QUORATE_SUITE=gate ;;
   snapshot) programs=(--tests) filter=$backups ;;
   backup) programs=(--tests) filter="$backups | ((package(=quorate-core) | package(=quorate-sim) | package(=quorate-agent)) & test(/backup|recovery/))" ;;
   # It measures gaps, which more cases on the same processors would lengthen.
@@ -55,12 +57,13 @@ if [[ -n $missing && $suite == all ]]; then
   names=$(list "${selection[@]}" "$@")
   missing=$(unmatched "$names" "$@")
 fi
-[[ $missing != kubernetes::* ]] || die "test: cases on Kubernetes need a command of their own: make test-all ARGS=$missing"
+[[ $missing != kubernetes::* ]] || die "test: cases on Kubernetes need a command of their own: make test-all ARGS=${missing%%$'\n'*}"
 [[ -n $names && -z $missing ]] || die "test: no test of $suite matches: ${missing:-$*}"
 
 # What the selected tests start has to exist beforehand: their networks reach no registry.
 needs() { grep -qE "$1" <<<"$names"; }
-! needs ' compat::(isolation|mixed_versions)::' || "$stack/released.sh" >/dev/null
+! needs ' compat::isolation::' || "$stack/released.sh" 472be08 >/dev/null
+! needs ' compat::mixed_versions::' || "$stack/released.sh" >/dev/null
 ! needs ' cli::demo::| compat::(isolation|mixed_versions)::' || build quorate quorate-demo
 ! needs ' maintenance::upgrade::(patch|ladder|lost_disk|checks)::' || "$stack/build.sh" 3.6.17 3.7.4 >/dev/null
 ! needs ' (snapshot|backup)::|^quorate-(snapshot|link)' || "$stack/build.sh" gofakes3 bbolt >/dev/null
@@ -72,8 +75,12 @@ done
 skipped=$(list "${selection[@]}" --run-ignored ignored-only "$@" | grep -c . || true)
 report=$reports/$profile/junit.xml
 rm -f "$report"
+# An interrupted case does not remove its files.
+scratch=$(mktemp -d "${TMPDIR:-/tmp}/q.XXX") && chmod 1777 "$scratch"
+trap 'rm -rf --one-file-system "$scratch"' EXIT
+trap 'exit 130' HUP INT TERM
 code=0
-QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} cargo nextest run "${whole[@]}" "${programs[@]}" "${selection[@]}" \
-  --profile "$profile" --test-threads "${QUORATE_JOBS:-$jobs}" "$@" >&2 || code=1
-"$target/debug/quorate-verdict" tests "$suite" "$report" --skipped "$skipped" ${1:+--partial} || code=1
+TMPDIR=$scratch QUORATE_BIN=${QUORATE_BIN:-$target/debug/quorate} run_and_keep "$state" "${whole[@]}" "${programs[@]}" "${selection[@]}" \
+  --profile "$profile" --test-threads "${QUORATE_JOBS:-$jobs}" "$@" || code=1
+verdict tests "$suite" "$report" --skipped "$skipped" ${1:+--partial} || code=1
 exit "$code"

@@ -37,13 +37,20 @@ pub struct Limit {
     pub readme: bool,
     at_most: Option<f64>,
     at_least: Option<f64>,
+    /// What the product should reach, in the form of the limit. A figure that misses only this fails nothing.
+    target: Option<f64>,
     times: Option<String>,
     above: Option<String>,
 }
 
 /// The whole table.
 pub fn table() -> Result<Vec<Section>> {
-    let sections: Vec<Section> = serde_saphyr::from_str(TABLE).context("e2e/limits.yaml")?;
+    parse(TABLE)
+}
+
+/// The table with this text.
+pub fn parse(text: &str) -> Result<Vec<Section>> {
+    let sections: Vec<Section> = serde_saphyr::from_str(text).context("e2e/limits.yaml")?;
     let unclear = |limit: &&Limit| limit.at_most.is_some() == limit.at_least.is_some();
     if let Some(limit) = sections.iter().flat_map(|section| &section.limits).find(unclear) {
         bail!("e2e/limits.yaml: {} needs either at_most or at_least", limit.figure);
@@ -55,6 +62,14 @@ pub fn table() -> Result<Vec<Section>> {
 pub fn section(name: &str) -> Result<Section> {
     let found = table()?.into_iter().find(|section| section.name == name);
     found.with_context(|| format!("e2e/limits.yaml has no section {name}"))
+}
+
+/// The sections that hold for a suite.
+pub fn of_suite(suite: &str) -> Result<Vec<Section>> {
+    Ok(table()?
+        .into_iter()
+        .filter(|section| section.suite.as_ref().unwrap_or(&section.name) == suite)
+        .collect())
 }
 
 /// Checks a figure that a case judges by itself.
@@ -75,6 +90,24 @@ impl Section {
         let expected = self.limits.iter().filter(|limit| !partial || !figures[&limit.figure].is_null());
         expected.flat_map(|limit| limit.misses(figures)).collect()
     }
+
+    /// The figures of a run that miss their targets, each beside its target and its limit.
+    pub fn missed_targets(&self, figures: &Value) -> Vec<String> {
+        let measured = self.limits.iter().filter(|limit| !figures[&limit.figure].is_null());
+        let missed = |limit: &Limit| {
+            let misses = limit
+                .target()?
+                .beyond(figures, &|target| format!("the target is {target}, the limit {limit}"));
+            Some(misses)
+        };
+        measured.filter_map(missed).flatten().collect()
+    }
+
+    /// Everything of the section on which a verdict depends: neither its texts nor its targets.
+    pub fn numbers(&self) -> String {
+        let limits: Vec<_> = self.limits.iter().map(|limit| format!("{} {limit}", limit.figure)).collect();
+        format!("{} {}", self.suite.as_ref().unwrap_or(&self.name), limits.join(", "))
+    }
 }
 
 impl Limit {
@@ -83,27 +116,45 @@ impl Limit {
         self.at_most.or(self.at_least).unwrap_or(f64::NAN)
     }
 
+    /// The same with the number of the target, if there is one.
+    pub fn target(&self) -> Option<Self> {
+        let target = self.target?;
+        Some(Self {
+            at_most: self.at_most.and(Some(target)),
+            at_least: self.at_least.and(Some(target)),
+            ..self.clone()
+        })
+    }
+
     fn misses(&self, figures: &Value) -> Vec<String> {
+        self.beyond(figures, &|limit| format!("must be {limit}"))
+    }
+
+    /// The values that are missing or beyond this number; `wanted` puts the number into words.
+    fn beyond(&self, figures: &Value, wanted: &dyn Fn(&Self) -> String) -> Vec<String> {
         let other = |name: &Option<String>, neutral: f64| match name {
             Some(name) => figures[name].as_f64().ok_or_else(|| format!("the figure {name} is missing")),
             None => Ok(neutral),
         };
         match (other(&self.times, 1.0), other(&self.above, 0.0)) {
-            (Ok(times), Ok(above)) => {
-                self.compare(&self.figure, &figures[&self.figure], self.number() * times + above)
-            }
+            (Ok(times), Ok(above)) => self.compare(
+                &self.figure,
+                &figures[&self.figure],
+                self.number() * times + above,
+                &wanted(self),
+            ),
             (Err(missing), _) | (_, Err(missing)) => vec![missing],
         }
     }
 
-    fn compare(&self, name: &str, value: &Value, bound: f64) -> Vec<String> {
+    fn compare(&self, name: &str, value: &Value, bound: f64, wanted: &str) -> Vec<String> {
         if let Some(parts) = value.as_object().filter(|parts| !parts.is_empty()) {
-            let part = |(key, value)| self.compare(&format!("{name}.{key}"), value, bound);
+            let part = |(key, value)| self.compare(&format!("{name}.{key}"), value, bound, wanted);
             return parts.iter().flat_map(part).collect();
         }
         let Some(found) = value.as_f64() else { return vec![format!("the figure {name} is missing")] };
         let kept = if self.at_most.is_some() { found <= bound } else { found >= bound };
-        if kept { Vec::new() } else { vec![format!("{name} is {found}, and must be {self}: {}", self.what)] }
+        if kept { Vec::new() } else { vec![format!("{name} is {found}, and {wanted}: {}", self.what)] }
     }
 }
 
@@ -143,6 +194,18 @@ mod tests {
             assert_eq!(misses(limit, &json!({"gap_ms": kept, "bare": 100}), false), [""; 0], "{limit}");
             assert_eq!(misses(limit, &json!({"gap_ms": missed, "bare": 100}), true).len(), 1, "{limit}");
         }
+    }
+
+    #[test]
+    fn a_missed_target_is_named_and_fails_nothing() {
+        let text = "[{name: a, command: b, conditions: c, limits: [{figure: full_x, what: d, at_least: 7, target: 15}]}]";
+        let section = parse(text).unwrap().remove(0);
+        let (slow, fast) = (json!({"full_x": 8}), json!({"full_x": 15}));
+        assert_eq!(
+            section.missed_targets(&slow),
+            ["full_x is 8, and the target is at least 15, the limit at least 7: d"]
+        );
+        assert!(section.misses(&slow, false).is_empty() && section.missed_targets(&fast).is_empty());
     }
 
     #[test]

@@ -1,4 +1,7 @@
-//! `quorate-verdict`: prints the last line of a run, and fails if a limit of `e2e/limits.yaml` is missed.
+//! `quorate-verdict`: prints the last line of a run, and fails if a limit of `e2e/limits.yaml` is missed. It also
+//! keeps the results of the cases.
+
+mod results;
 
 use std::io::BufRead as _;
 use std::path::PathBuf;
@@ -30,22 +33,33 @@ enum Verdict {
         /// The section of the table
         section: String,
     },
+    #[command(flatten)]
+    Results(results::Command),
 }
 
-fn main() -> Result<ExitCode> {
-    let misses = match Verdict::parse() {
+fn main() -> ExitCode {
+    match run(Verdict::parse()) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn run(command: Verdict) -> Result<bool> {
+    match command {
         Verdict::Tests { suite, report, skipped, partial } => {
             let xml = std::fs::read_to_string(&report).with_context(|| format!("no {}", report.display()))?;
             let line = summary::of(&suite, &report::parse(&xml)?, skipped);
-            let sections = limits::table()?
-                .into_iter()
-                .filter(|s| s.name == "tests" || *s.suite.as_ref().unwrap_or(&s.name) == suite);
-            let misses = report_misses(sections.flat_map(|section| section.misses(&line, partial)));
+            let kept =
+                judge(&[limits::of_suite("tests")?, limits::of_suite(&suite)?].concat(), &line, partial);
             println!(
                 "total: {} passed, {} failed, {skipped} skipped\n{line}",
                 line["passed"], line["failed"]
             );
-            misses
+            Ok(kept)
         }
         Verdict::Figures { section } => {
             let (section, mut last) = (limits::section(&section)?, String::new());
@@ -53,12 +67,17 @@ fn main() -> Result<ExitCode> {
                 last = line?;
                 println!("{last}");
             }
-            report_misses(section.misses(&serde_json::from_str(&last).unwrap_or(Value::Null), false))
+            Ok(judge(&[section], &serde_json::from_str(&last).unwrap_or(Value::Null), false))
         }
-    };
-    Ok(if misses == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Verdict::Results(command) => command.run(),
+    }
 }
 
-fn report_misses(misses: impl IntoIterator<Item = String>) -> usize {
-    misses.into_iter().inspect(|miss| eprintln!("limit missed: {miss} (e2e/limits.yaml)")).count()
+/// Prints the targets and the limits that are missed. Returns whether all limits are kept.
+fn judge(sections: &[limits::Section], figures: &Value, partial: bool) -> bool {
+    for miss in sections.iter().flat_map(|section| section.missed_targets(figures)) {
+        eprintln!("target missed: {miss}");
+    }
+    let misses = sections.iter().flat_map(|section| section.misses(figures, partial));
+    misses.inspect(|miss| eprintln!("limit missed: {miss} (e2e/limits.yaml)")).count() == 0
 }

@@ -8,6 +8,9 @@ use serde_json::Value;
 /// A case prints its figures as a JSON object on a line that begins with this.
 pub const OUTCOME: &str = "outcome: ";
 
+/// A case of the tier for load fails with these words if the machine is too small to tell whether the product is wrong.
+pub const NOT_SHOWN: &str = "not shown on this machine";
+
 /// One run of nextest.
 #[derive(Debug, Default)]
 pub struct Report {

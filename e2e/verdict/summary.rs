@@ -40,6 +40,13 @@ pub fn of(suite: &str, report: &Report, skipped: usize) -> Value {
     for test in tests {
         merge("", &mut line, &test.outcome);
     }
+    // A case that has failed before it read its writes back may have lost some.
+    let writes = |test: &&Test| test.minor.is_some() || test.name.starts_with("kubernetes::");
+    if line["lost"] == 0
+        && tests.iter().filter(writes).any(|test| !test.passed && test.outcome["lost"].is_null())
+    {
+        line["lost"] = Value::Null;
+    }
     // A case passes if it passes on every minor.
     let mut cases: BTreeMap<&str, bool> = BTreeMap::new();
     for test in tests {
@@ -50,7 +57,7 @@ pub fn of(suite: &str, report: &Report, skipped: usize) -> Value {
     let own = match suite {
         "operations" => json!({"operations": cases.len(), "longest_planned_gap_ms": line["planned_gap_ms"]}),
         "scenarios" => json!({
-            "rows": cases.len(), "pending": 0, "passed": good, "failed": cases.len() - good,
+            "rows": cases.len(), "passed": good, "failed": cases.len() - good,
             "tests_passed": passed, "tests_failed": failed,
         }),
         "day2" => json!({"longest_gap_ms": gaps_by_work(tests)}),
@@ -96,6 +103,8 @@ fn the_worst_figure_counts_and_losses_add_up() {
     assert_eq!((&line["passed"], &line["failed"], &line["lost"]), (&json!(3), &json!(1), &json!(3)));
     assert_eq!((&line["longest_gap_ms"], &line["smallest_margin"]), (&json!({"patch": 90}), &json!(0)));
     assert_eq!(line["by_site"], json!({"east": 4}));
+    let unread = Report { seconds: 1.0, tests: vec![test("a", "3.6", false, Value::Null)] };
+    assert_eq!(of("all", &unread, 0)["lost"], Value::Null);
     let line = of("scenarios", &report, 0);
     assert_eq!((&line["rows"], &line["passed"], &line["failed"]), (&json!(3), &json!(2), &json!(1)));
 }

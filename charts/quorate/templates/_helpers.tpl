@@ -339,7 +339,7 @@ kubernetes:
 
 {{/*
 The agent's permissions for FederatedEtcds: one list, for a Role in each namespace or for one ClusterRole. No wildcards,
-and nothing that the agent does not use: `make test-rbac` compares both with the API server's audit log.
+and nothing that the agent does not use: `make e2e-kubernetes` compares both with the API server's audit log.
 */}}
 {{- define "quorate.rules" -}}
 - apiGroups: [quorate.dev]

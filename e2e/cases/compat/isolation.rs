@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use quorate_core::rotation::Phase;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::{ELECTION, TestFederation};
-use quorate_harness::programs::released;
+use quorate_harness::programs::unscoped;
 use quorate_harness::sites::{THREE, on_sites};
 use quorate_link::clock::{self, Clock};
 use quorate_link::pki::{Leaf, UNSCOPED};
@@ -44,7 +44,7 @@ async fn isolate(federation: &TestFederation, name: &str) -> Result<()> {
 fn upgraded(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
         for site in &sites.mesh.sites {
-            std::os::unix::fs::symlink(released()?, site.program())?;
+            std::os::unix::fs::symlink(unscoped()?, site.program())?;
             std::fs::remove_file(site.pki()?.folder().join(UNSCOPED))?;
         }
         let federation =
@@ -55,7 +55,7 @@ fn upgraded(minor: Minor) -> Result<Outcome> {
         // The new program is installed, but its agent is not restarted yet.
         std::fs::remove_file(federation.site("north")?.program())?;
         ensure!(quorate(&federation, "north", ISOLATE, 3).await?.contains("UnscopedIssuer"), "no cause");
-        std::os::unix::fs::symlink(released()?, federation.site("north")?.program())?;
+        std::os::unix::fs::symlink(unscoped()?, federation.site("north")?.program())?;
 
         upgrade(&federation, "north").await?;
         federation

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use quorate_core::condition::Status;
 use quorate_harness::admission::KeyPairs;
+use quorate_harness::impostor::Port;
 use quorate_harness::mesh::{MESH_PORT, manifest, with_etcd};
 use quorate_harness::sites::{Sites, THREE, WAIT_TIMEOUT};
 use quorate_harness::watch::{Watch, settled};
@@ -36,7 +37,7 @@ pub(crate) async fn admitted(sites: &Sites, pairs: &KeyPairs) -> Result<[usize; 
     let mut counts = [0; 4];
     for site in &sites.mesh.sites {
         for (count, port) in counts.iter_mut().zip([2379, 2380, 8444, MESH_PORT]) {
-            *count += pairs.admitted(&format!("{}:{port}", site.address)).await?.len();
+            *count += pairs.admitted(&Port::at(&format!("{}:{port}", site.address))).await?.len();
         }
     }
     Ok(counts)

@@ -43,8 +43,8 @@ pub fn is_new(etcd: &Process) -> bool {
 }
 
 /// The logs of the members of one federation.
-#[derive(Default)]
-struct Logs(Vec<PathBuf>);
+#[derive(Debug, Default)]
+pub struct Logs(pub Vec<PathBuf>);
 
 impl Logs {
     fn read<T>(&self, message: &str, read: impl Fn(&Value, Timestamp) -> Option<T>) -> Result<Vec<T>> {
@@ -63,7 +63,8 @@ impl Logs {
         Ok(found)
     }
 
-    fn starts(&self) -> Result<Vec<Started>> {
+    /// Every start of an etcd, in order of time.
+    pub fn starts(&self) -> Result<Vec<Started>> {
         let mut starts = self.read("Running: ", |line, at| {
             let args = serde_json::from_value(line["args"].clone()).ok()?;
             Some(Started { process: Process { pid: 0, kind: Kind::Etcd, site: String::new(), args }, at })
@@ -83,6 +84,20 @@ impl Logs {
             })
         })
     }
+
+    /// The id of every cluster that a member has served.
+    pub fn cluster_ids(&self) -> Result<BTreeSet<String>> {
+        let id = |line: &Value, _| line["cluster-id"].as_str().map(str::to_owned);
+        Ok(self.read("published local member to cluster through raft", id)?.into_iter().collect())
+    }
+
+    /// Checks the rules for a federation for which quorate was to create at most so many etcd clusters. The peer URLs of
+    /// quorate's members contain `domain`.
+    pub fn check_rules(&self, clusters: usize, domain: &str) -> Result<()> {
+        let etcds: Vec<Process> = self.starts()?.into_iter().map(|start| start.process).collect();
+        let own: Vec<Added> = self.added()?.into_iter().filter(|added| added.url.contains(domain)).collect();
+        check(&etcds, &own, clusters)
+    }
 }
 
 /// How often the etcd with this log has transferred leadership on request. One that shuts down does so by itself.
@@ -99,7 +114,7 @@ fn requested_transfers(log: &str) -> u64 {
     transfers
 }
 
-/// Checks the rules for one federation, for which quorate was to create at most so many etcd clusters.
+/// The rules of [`Logs::check_rules`], for these starts and these members of quorate.
 fn check(etcds: &[Process], added: &[Added], clusters: usize) -> Result<()> {
     // A recovery from a survivor replays its log in an etcd on a copy, which is never a member (src/member/rescue.rs).
     let replays = |etcd: &Process| etcd.flag("data-dir").is_some_and(|dir| dir.ends_with("/rescue/data"));
@@ -122,7 +137,7 @@ fn check(etcds: &[Process], added: &[Added], clusters: usize) -> Result<()> {
     let shared = folders.iter().find(|(_, folders)| folders.len() > 1);
     ensure!(shared.is_none(), "two members had one name: {shared:?}");
     // Of quorate's members only a seed begins as a voter.
-    let own = added.iter().filter(|added| !added.learner && added.url.contains(TRUST_DOMAIN));
+    let own = added.iter().filter(|added| !added.learner);
     let voters: BTreeSet<&str> = own.map(|added| added.id.as_str()).collect();
     ensure!(voters.len() <= clusters, "members were added as voters: {voters:?} of {added:?}");
     Ok(())
@@ -182,8 +197,7 @@ impl Observer {
         let most = self.seen().processes.most_learners;
         ensure!(most <= 1, "there were {most} learners at once (I1)");
         for (federation, logs) in self.all_logs() {
-            let etcds: Vec<Process> = logs.starts()?.into_iter().map(|start| start.process).collect();
-            check(&etcds, &logs.added()?, clusters).context(federation)?;
+            logs.check_rules(clusters, TRUST_DOMAIN).context(federation)?;
         }
         Ok(())
     }
@@ -199,11 +213,8 @@ fn each_rule_can_be_broken() {
     };
     let seed =
         |name, token| etcd(&format!("name={name} initial-cluster-state=new initial-cluster-token={token}"));
-    let voter =
-        |id: &str, url: &str| Added { id: id.into(), url: url.into(), learner: false, at: Timestamp::MIN };
-    assert!(
-        check(&[seed("a", 1), seed("a", 1)], &[voter("1", TRUST_DOMAIN), voter("2", "external")], 1).is_ok()
-    );
+    let voter = |id: &str| Added { id: id.into(), url: String::new(), learner: false, at: Timestamp::MIN };
+    assert!(check(&[seed("a", 1), seed("a", 1)], &[voter("1")], 1).is_ok());
     assert!(check(&[seed("a", 1), seed("b", 2)], &[], 2).is_ok());
     assert!(check(&[seed("a", 1), seed("b", 2)], &[], 1).is_err());
     assert!(check(&[seed("a", 1), seed("b", 1)], &[], 2).is_err());
@@ -212,7 +223,7 @@ fn each_rule_can_be_broken() {
     assert!(check(&[etcd("force-new-cluster=true data-dir=a/rescue/data")], &[], 1).is_err());
     assert!(check(&[etcd("force-new-cluster=true data-dir=a/rescue/data")], &[], 2).is_ok());
     assert!(check(&[etcd("name=a data-dir=x"), etcd("name=a data-dir=y")], &[], 1).is_err());
-    assert!(check(&[], &[voter("1", TRUST_DOMAIN), voter("2", TRUST_DOMAIN)], 1).is_err());
+    assert!(check(&[], &[voter("1"), voter("2")], 1).is_err());
 }
 
 #[test]

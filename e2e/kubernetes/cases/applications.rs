@@ -4,8 +4,6 @@
 mod healing;
 mod patroni;
 mod prefixes;
-mod server;
-pub(super) mod undo;
 mod user;
 
 use std::collections::BTreeMap;
@@ -18,7 +16,8 @@ use serde_json::json;
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, namespace};
 use crate::mesh::{self, MAIN};
-use crate::writes::Lost;
+use crate::server;
+use crate::writes::{self, Lost};
 use user::User;
 
 /// How long it may take until all voters are alive again.
@@ -28,11 +27,11 @@ const AWAY: Duration = Duration::from_secs(20);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("applications::go_on_while_the_node_of_their_member_is_drained", drained),
-    Case::alone("applications::go_on_while_their_member_is_replaced", replaced),
-    Case::alone("applications::go_on_while_members_are_added_and_removed", scaled),
-    Case::alone("applications::go_on_when_their_member_is_killed", killed),
-    Case::alone("applications::go_on_without_the_cluster_of_the_leader", leader),
+    Case::healthy("applications::go_on_while_the_node_of_their_member_is_drained", drained),
+    Case::healthy("applications::go_on_while_their_member_is_replaced", replaced),
+    Case::healthy("applications::go_on_while_members_are_added_and_removed", scaled),
+    Case::healthy("applications::go_on_when_their_member_is_killed", killed),
+    Case::healthy("applications::go_on_without_the_cluster_of_the_leader", leader),
     Case::shared("applications::whatever_the_agent_made_comes_back", healing::case).gate(),
     Case::alone("applications::two_api_servers_cannot_read_each_other", prefixes::case),
     Case::alone("applications::patroni_keeps_its_primary_without_a_cluster", patroni::case),
@@ -116,6 +115,7 @@ impl<'a> Applications<'a> {
             lost += missing.lost;
         }
         ensure!(lost == 0, Lost { lost, acknowledged });
+        writes::note_read_back(acknowledged);
         result.map(|()| Measured { figures: json!({self.figure: self.gaps}), ..Measured::default() })
     }
 }
@@ -192,16 +192,8 @@ fn scaled(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let result = async {
             applications.at_home().await?;
             let there_and_back = async {
-                for voters in [5_u8, 3] {
-                    let wanted = format!("--replicas={voters}");
-                    for cluster in &clusters {
-                        cluster
-                            .kubectl(&["scale", "federatedetcd", MAIN, "-n", namespace(), &wanted])
-                            .await?;
-                    }
-                    mesh::until_settled(&clusters, MAIN, voters.into(), HEALED).await?;
-                }
-                Ok(())
+                mesh::scale(&clusters, 5).await?;
+                mesh::scale(&clusters, 3).await
             };
             applications.during(None, there_and_back).await
         };

@@ -1,5 +1,7 @@
 //! Backups without any configuration: all agents keep copies, and restore the federation when most of it is lost.
 
+mod history;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -7,12 +9,12 @@ use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::losses::lose;
-use super::maintenance::Own;
 use crate::bucket::{self, Bucket};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
+use crate::faults::lose;
 use crate::mesh::{self, MAIN};
+use crate::own::Own;
 use crate::writes::Writes;
 
 /// How long new writes may take to reach the copies of every cluster.
@@ -24,11 +26,16 @@ const RESTORED: Duration = Duration::from_mins(5);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("backups::another_agent_goes_on_with_them", agent),
+    Case::healthy("backups::another_agent_goes_on_with_them", agent),
     Case::alone("backups::agents_that_wait_keep_those_of_a_single_cluster", standbys),
-    Case::shared("backups::two_volumes_are_lost_at_once_and_all_of_it_comes_back", copies).gate(),
-    Case::shared("backups::the_member_that_is_left_brings_back_what_no_backup_has", survivor),
+    Case::shared("backups::two_volumes_are_lost_at_once_and_all_of_it_comes_back", copies)
+        .etcd_clusters(2)
+        .gate(),
+    Case::shared("backups::the_member_that_is_left_brings_back_what_no_backup_has", survivor)
+        .etcd_clusters(2),
     Case::alone("backups::a_job_restores_from_a_bucket_while_a_cluster_is_away", bucket),
+    Case::shared("backups::the_same_name_again_has_its_own", history::same_name).etcd_clusters(2),
+    Case::healthy("backups::a_cluster_that_is_gone_is_not_counted", history::gone),
 ];
 
 /// Waits until every cluster reports that all of them have a backup up to a revision.

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
-use quorate_core::controller::agree::bootstrap_limit;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
-use crate::case::{Case, Measured};
+use crate::case::{Case, Measured, Violation};
 use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
@@ -19,15 +18,17 @@ const BOOTSTRAPPED: Duration = Duration::from_mins(3);
 /// How long twenty may take.
 const ALL_BOOTSTRAPPED: Duration = Duration::from_mins(10);
 const MANY: usize = 20;
-/// How much later than a bootstrap begins its status may appear, s.
-const STATUS_DELAY: u64 = 20;
+/// The manual promises four at a time. The status of the one that ends may be later than that of the next one.
+const AT_ONCE: usize = 4 + 1;
+/// By the manual a bootstrap gives up its place after two minutes without a step. Its status may be 20 s late.
+const STUCK_S: u64 = 100;
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::shared("bootstrap::one_voter_in_one_cluster", one),
     Case::alone("bootstrap::the_same_file_in_three_clusters", three).gate(),
     Case::shared("bootstrap::three_zones_of_one_cluster", zones),
-    Case::alone("bootstrap::twenty_at_once", many),
+    Case::load("bootstrap::twenty_at_once", 8, many),
 ];
 
 fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
@@ -94,50 +95,45 @@ fn zones(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
 fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let names: Vec<String> = (0..MANY).map(|n| format!("many-{n:02}")).collect();
-        // This case tests only bootstrap. Sixty idle etcds need more than one core even with slow heartbeats, so each
-        // federation is deleted once it has all members.
-        let slow = json!({"etcd": {"heartbeatMs": 500, "electionMs": 5_000}});
-        let files = names.iter().map(|name| mesh::federation(name, &clusters, &slow).to_string());
+        let files = names.iter().map(|name| mesh::federation(name, &clusters, &json!({})).to_string());
         let file = files.collect::<Vec<_>>().join("\n---\n");
         for cluster in &clusters {
             cluster.apply(&file).await?;
         }
-        // A federation that once had all members counts as bootstrapped; and a stuck bootstrap lets another one begin.
-        let (mut most, mut bootstrapped, mut begun) = (0, BTreeSet::new(), BTreeMap::new());
+        // A federation that once had all members counts as bootstrapped. Each other one has its steps, and the time of the last.
+        let (mut most, mut bootstrapped, mut progress) = (0, BTreeSet::new(), BTreeMap::new());
         let all_bootstrapped = until("twenty federations", ALL_BOOTSTRAPPED, async || {
-            // Each list takes processor time from the bootstraps.
+            // Each list takes processor time from sixty etcds.
             tokio::time::sleep(Duration::from_secs(3)).await;
             let all =
                 clusters[0].kubectl(&["get", "federatedetcds", "-n", namespace(), "-o", "json"]).await?;
-            let all: Value = serde_json::from_str(&all)?;
-            let objects = all["items"].as_array().map(Vec::as_slice).unwrap_or_default();
-            let ours = |object: &&Value| names.iter().any(|name| object["metadata"]["name"] == name.as_str());
-            let (mut underway, mut complete) = (0, Vec::new());
-            for object in objects.iter().filter(ours) {
-                let (name, status) =
-                    (object["metadata"]["name"].as_str().unwrap_or_default().to_owned(), &object["status"]);
+            let (all, now): (Value, _) = (serde_json::from_str(&all)?, Clock::unix_seconds());
+            let (mut underway, mut complete) = (0, 0);
+            for object in all["items"].as_array().into_iter().flatten() {
+                let (name, status) = (object["metadata"]["name"].to_string(), &object["status"]);
                 if status["arithmetic"]["alive"] == 3 && mesh::holds(status, "Quorate") {
-                    complete.extend(bootstrapped.insert(name.clone()).then_some(name));
+                    bootstrapped.insert(name);
+                    complete += 1;
                 } else if !status["uid"].is_null() && !bootstrapped.contains(&name) {
-                    // The status appears later than the bootstrap begins.
-                    let since = begun.entry(name).or_insert_with(Clock::unix_seconds);
-                    let room = bootstrap_limit::ROOM_MS / 1_000 - STATUS_DELAY;
-                    underway += usize::from(Clock::unix_seconds() - *since < room);
+                    let members = status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+                    let steps =
+                        members.len() + members.iter().filter(|member| member["role"] == "voter").count();
+                    let last = progress.entry(name).or_insert((steps, now));
+                    if steps > last.0 {
+                        *last = (steps, now);
+                    }
+                    underway += usize::from(now - last.1 < STUCK_S);
                 }
             }
             most = most.max(underway);
-            if !complete.is_empty() {
-                mesh::begin_deletion(&clusters, &complete.iter().map(String::as_str).collect::<Vec<_>>())
-                    .await?;
-            }
-            Ok((bootstrapped.len() == MANY).then_some(()))
+            Ok((complete == MANY).then_some(()))
         })
         .await;
-        // The status of the last bootstrap may appear later than that of the next one.
-        let few = most <= bootstrap_limit::AT_ONCE + 1;
+        if most > AT_ONCE {
+            return Err(anyhow!("{most} were bootstrapped at a time").context(Violation));
+        }
         all_bootstrapped.with_context(|| format!("bootstrapped: {bootstrapped:?}"))?;
         mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        ensure!(few, "{most} were bootstrapped at a time");
         Ok(Measured::default())
     }
     .boxed_local()

@@ -8,20 +8,17 @@ use serde_json::{Value, json};
 
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
-use crate::mesh::{self, MAIN};
+use crate::mesh::{self, MAIN, SECOND_TAG};
 use crate::writes::Writes;
 
 const SOON: Duration = Duration::from_mins(2);
 const CHANGED: Duration = Duration::from_mins(5);
 
-/// What the second name of each image of etcd ends with (node.sh).
-pub(crate) const SECOND_TAG: &str = "-again";
-
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::shared("changes::from_three_voters_to_five_and_back", scale),
     Case::shared("changes::another_site_takes_over", site),
-    Case::alone("changes::agents_are_upgraded_and_rolled_back", upgrade),
+    Case::healthy("changes::agents_are_upgraded_and_rolled_back", upgrade),
     Case::alone("changes::a_load_balancer_gets_another_address", address),
     Case::alone("changes::a_volume_grows", volume),
     Case::alone("changes::another_image_of_etcd_comes_with_the_next_restart", image),
@@ -32,12 +29,8 @@ fn scale(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
-        for voters in [5_u8, 3] {
-            for cluster in &clusters {
-                let wanted = format!("--replicas={voters}");
-                cluster.kubectl(&["scale", "federatedetcd", MAIN, "-n", namespace(), &wanted]).await?;
-            }
-            mesh::until_settled(&clusters, MAIN, voters.into(), CHANGED).await?;
+        for voters in [5, 3] {
+            mesh::scale(&clusters, voters).await?;
             writes.go_on().await?;
         }
         writes.kept().await
@@ -158,73 +151,85 @@ fn image(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// The addresses that a cluster uses for the member of another one.
-async fn led_to(cluster: &Cluster, other: &Cluster) -> Result<String> {
-    let label = format!("kubernetes.io/service-name={MAIN}-{}-0", other.name);
+/// Waits until the other clusters use only `good` addresses for the member of a cluster, and all voters are alive.
+async fn led_to(clusters: &[Cluster], home: &Cluster, what: &str, good: impl Fn(&str) -> bool) -> Result<()> {
+    let label = format!("kubernetes.io/service-name={MAIN}-{}-0", home.name);
     let addresses = "jsonpath={.items[*].endpoints[*].addresses[*]}";
-    cluster.kubectl(&["get", "endpointslices", "-n", namespace(), "-l", &label, "-o", addresses]).await
+    for other in clusters.iter().filter(|other| other.name != home.name) {
+        until(what, SOON, async || {
+            let found = other
+                .kubectl(&["get", "endpointslices", "-n", namespace(), "-l", &label, "-o", addresses])
+                .await?;
+            ensure!(!found.is_empty() && found.split_whitespace().all(&good), "{} uses {found}", other.name);
+            Ok(Some(()))
+        })
+        .await?;
+        // Raft's connections stay where they were made, so a new one has to prove the address.
+        let service = other
+            .get(namespace(), "service", &format!("{MAIN}-{}-0", home.name))
+            .await?
+            .context("no Service")?;
+        let connect = format!(
+            "nsenter --net={} timeout 10 openssl s_client -connect {}:2380 -servername {MAIN}-{}-0.{}.svc 2>&1 || true",
+            other.network().display(),
+            service["spec"]["clusterIP"].as_str().unwrap_or_default(),
+            home.name,
+            namespace()
+        );
+        until(&format!("the peer port at {what}"), SOON, async || {
+            let answer = other.shell(other.folder()?, &connect).await?;
+            Ok(answer.contains(&format!("peer root of {}", home.name)).then_some(()))
+        })
+        .await?;
+    }
+    mesh::until_settled(clusters, MAIN, 3, SOON).await
 }
 
-/// The members of one cluster move behind load balancers, and one of those gets another address: no member is changed.
+/// The members of one cluster leave its gateway for load balancers, one of which gets another address, and for an address
+/// that the operator routes. Then they return. No member is changed.
 fn address(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
-        let writes = Writes::start(&clusters, MAIN).await?;
-        let (west, others) = (&clusters[1], [&clusters[0], &clusters[2]]);
+        let (writes, west) = (Writes::start(&clusters, MAIN).await?, &clusters[1]);
         let ids = async || -> Result<Vec<Value>> {
             let status = mesh::status(&clusters[0], MAIN).await?;
-            Ok(status["members"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(|member| member["id"].clone())
-                .collect())
+            Ok(status["members"].as_array().into_iter().flatten().map(|member| member["id"].clone()).collect())
         };
-        let before = ids().await?;
-        let mut values = mesh::values_beside(&clusters, west);
-        values["mesh"]["exposure"] = json!({"mode": "LoadBalancerPerMember"});
-        mesh::release(west, SYSTEM, "quorate", &values).await?;
-        let balancer = format!("{MAIN}-{}-0-peer", west.name);
-        for address in [None, Some(format!("10.99.{}.77", west.index))] {
-            if let Some(address) = &address {
-                let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}).to_string();
-                let patch = ["patch", "service", &balancer, "-n", namespace(), "--subresource=status"];
-                west.kubectl(&[&patch[..], &["--type=merge", "-p", &status]].concat()).await?;
-            }
-            for other in others {
-                until("the address of the load balancer", SOON, async || {
-                    let found = led_to(other, west).await?;
-                    let wanted = address.clone().unwrap_or_else(|| format!("10.99.{}.", west.index));
-                    let all =
-                        !found.is_empty() && found.split_whitespace().all(|one| one.starts_with(&wanted));
-                    Ok(all.then_some(()))
-                })
-                .await?;
-            }
-            writes.go_on().await?;
-            mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
-        }
-        // All of them behind one load balancer, which has its own address.
-        let moved = format!("10.99.{}.77", west.index);
-        values["mesh"]["exposure"] = json!({"mode": "SharedLoadBalancer"});
-        mesh::release(west, SYSTEM, "quorate", &values).await?;
-        for other in others {
-            until("the address of the shared load balancer", SOON, async || {
-                let found = led_to(other, west).await?;
-                Ok((!found.is_empty() && !found.contains(&moved)).then_some(()))
-            })
-            .await?;
-        }
-        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
-        ensure!(ids().await? == before, "the members of etcd changed");
-        // And back: the old exposure of the member is removed after a while.
+        let expose = async |exposure: Value| {
+            let mut values = mesh::values_beside(&clusters, west);
+            // The agents stay behind it.
+            (values["mesh"]["gateway"]["enabled"], values["mesh"]["exposure"]) = (json!(true), exposure);
+            mesh::release(west, SYSTEM, "quorate", &values).await
+        };
+        let (before, range, gateway) = (ids().await?, format!("10.99.{}.", west.index), west.gateway());
+        let (moved, external) = (format!("{range}77"), format!("{range}78"));
+        let balancer = |address: &str| address.starts_with(&range) && address != gateway && address != moved;
+
+        expose(json!({"mode": "LoadBalancerPerMember"})).await?;
+        led_to(&clusters, west, "the address of the load balancer", balancer).await?;
+        writes.go_on().await?;
+        let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": moved}]}}}).to_string();
+        let service = format!("service/{MAIN}-{}-0-peer", west.name);
+        west.kubectl(&["patch", &service, "-n", namespace(), "--subresource=status", "--type=merge", "-p", &status]).await?;
+        led_to(&clusters, west, "its next address", |address| address == moved).await?;
+        writes.go_on().await?;
+
+        expose(json!({"mode": "SharedLoadBalancer"})).await?;
+        led_to(&clusters, west, "the address of the shared load balancer", balancer).await?;
+
+        let ports = json!([{"name": "peer", "port": 2380}, {"name": "client", "port": 2480, "targetPort": 2382}]);
+        let selector = json!({"quorate.dev/member": format!("{MAIN}-{}-0", west.name)});
+        let own = json!({
+            "apiVersion": "v1", "kind": "Service", "metadata": {"name": "own", "namespace": namespace()},
+            "spec": {"type": "LoadBalancer", "loadBalancerIP": external, "selector": selector, "ports": ports},
+        });
+        west.apply(&own.to_string()).await?;
+        expose(json!({"mode": "External", "address": external})).await?;
+        led_to(&clusters, west, "the address of the operator", |address| address == external).await?;
+
         mesh::release(west, SYSTEM, "quorate", &mesh::values_beside(&clusters, west)).await?;
-        until("a node port again", SOON, async || {
-            let service = west.get(namespace(), "service", &balancer).await?.context("no Service")?;
-            Ok((service["spec"]["type"] == "NodePort").then_some(()))
-        })
-        .await?;
-        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
+        led_to(&clusters, west, "the gateway again", |address| address == gateway).await?;
+        ensure!(ids().await? == before, "the members of etcd changed");
         writes.kept().await
     }
     .boxed_local()

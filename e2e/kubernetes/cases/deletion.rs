@@ -20,7 +20,10 @@ pub(crate) const CASES: &[Case] = &[
     Case::shared("deletion::deleted_in_one_cluster_it_goes_on", drift),
     Case::shared("deletion::let_go_it_goes_on_and_is_taken_up_again", let_go),
     Case::shared("deletion::deleted_everywhere_and_applied_again_it_has_its_data", again),
-    Case::alone("deletion::uninstalled_agents_leave_etcd_and_data_alone", uninstall),
+    // The replicas of a gateway belong to the release, so this does not hold behind them.
+    Case::alone("deletion::uninstalled_agents_leave_etcd_and_data_alone", uninstall)
+        .on_node_ports()
+        .loses_rights(),
 ];
 
 async fn delete(cluster: &Cluster, name: &str) -> Result<()> {

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 
 use crate::case::{Case, Measured};
-use crate::cluster::{Cluster, namespace};
+use crate::cluster::Cluster;
+use crate::faults::drain;
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 
@@ -15,19 +16,9 @@ const HEALED: Duration = Duration::from_mins(4);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("disruptions::a_node_is_drained", one),
-    Case::alone("disruptions::nodes_in_two_clusters_are_drained_at_once", two),
+    Case::healthy("disruptions::a_node_is_drained", one),
+    Case::healthy("disruptions::nodes_in_two_clusters_are_drained_at_once", two),
 ];
-
-/// Drains the node of a pod as an operator does, and uncordons it.
-pub(crate) async fn drain(cluster: &Cluster, pod: &str) -> Result<()> {
-    let pod = cluster.get(namespace(), "pod", pod).await?.context("no pod")?;
-    let node = pod["spec"]["nodeName"].as_str().context("no node")?;
-    let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=300s"];
-    let drained = cluster.kubectl(&[&["drain", node][..], &flags].concat()).await;
-    cluster.kubectl(&["uncordon", node]).await?;
-    drained.map(drop)
-}
 
 fn one(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {

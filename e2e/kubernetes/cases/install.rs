@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::case::{Case, Measured};
+use crate::cilium::Cilium;
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
@@ -23,7 +24,7 @@ const INSTALL: &str = "kubectl quorate mesh install --context east --context wes
 pub(crate) const CASES: &[Case] = &[
     Case::fresh("install::two_commands_give_three_voters_and_one_moves_to_a_fourth_cluster", readme),
     Case::fresh("install::through_git_with_the_roots_of_an_own_authority", through_git),
-    Case::alone("install::of_the_last_release_keeps_values_and_objects", upgraded),
+    Case::alone("install::of_the_last_release_keeps_values_and_objects", upgraded).on_node_ports(),
 ];
 
 /// A terminal in which `mesh install` also gets the images and sizes of these clusters.
@@ -96,6 +97,7 @@ fn readme(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         .await?;
         what_is_missing(&terminal).boxed_local().await?;
 
+        let mut judges = try_join_all(clusters.iter().map(Cilium::watch)).await?;
         let text = std::fs::read_to_string(east.file("README.md"))?;
         let block = |kind: &str| {
             text.split("```")
@@ -116,6 +118,9 @@ fn readme(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
             let found = mesh::entrances(cluster).await?;
             ensure!(found == ["LoadBalancer quorate-gateway"], "{} has {found:?}", cluster.name);
         }
+
+        try_join_all(judges.iter_mut().map(Cilium::every_port_has_a_backend)).await?;
+        drop(judges);
 
         // The quick start repeats both commands.
         let (before, mut output) = (pods(east).await?, String::new());
@@ -217,6 +222,7 @@ fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         let released = async |cluster: &Cluster| {
             let (name, mut values) = (&cluster.name, mesh::values_beside(&clusters, cluster));
             values["image"]["tag"] = "released".into();
+            values["mesh"].as_object_mut().map(|mesh| mesh.remove("gateway"));
             terminal.write(name, &values.to_string())?;
             let helm = format!("helm --kube-context {name} -n {SYSTEM} upgrade");
             terminal.run(&format!("{helm} quorate-crds charts/quorate-crds >&2; {helm} quorate charts/quorate -f {name} >&2")).await?;
@@ -234,7 +240,9 @@ fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         let peers = values["mesh"]["peers"].as_array_mut().context("no peers")?;
         peers.retain(|peer| peer["name"] != "east");
         peers.reverse();
-        ensure!(values == mesh::values_beside(&clusters, east), "the values have become {values}");
+        let mut usual = mesh::values_beside(&clusters, east);
+        usual["mesh"].as_object_mut().map(|mesh| mesh.remove("gateway"));
+        ensure!(values == usual, "the values have become {values}");
         let respelled = object.replace("8589934592", "\"8Gi\"").replace("\"3.6\"", "\"v3.6\"").replace("0 0 * * 0", "@weekly");
         for text in [object, respelled] {
             east.apply(&text).await?;

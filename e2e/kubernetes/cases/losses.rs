@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
+use serde_json::json;
 
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, namespace, until};
+use crate::faults::lose;
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 
@@ -21,10 +23,13 @@ const LONG_AWAY: Duration = Duration::from_mins(5);
 pub(crate) const CASES: &[Case] = &[
     Case::shared("losses::a_pod_is_deleted", pod).gate(),
     Case::shared("losses::a_volume_is_deleted", volume).gate(),
-    Case::alone("losses::a_cluster_is_switched_off_and_on", cluster),
-    Case::alone("losses::a_cluster_is_cut_off", cut),
-    Case::alone("losses::all_agents_are_away", agents),
-    Case::alone("losses::an_api_server_is_away", apiserver),
+    Case::healthy("losses::a_cluster_is_switched_off_and_on", cluster),
+    Case::healthy("losses::a_cluster_is_cut_off", cut),
+    Case::healthy("losses::all_agents_are_away", agents),
+    Case::healthy("losses::an_api_server_is_away_for_longer_than_a_lease", |clusters| {
+        apiserver(clusters, AWAY)
+    }),
+    Case::load("losses::an_api_server_is_away", 1, |clusters| apiserver(clusters, LONG_AWAY)),
 ];
 
 /// The member of a cluster, as the status reports it: its id, and the uid of its pod.
@@ -63,15 +68,6 @@ fn pod(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         writes.kept().await
     }
     .boxed_local()
-}
-
-/// Deletes the volume of the member of a cluster, and its pod.
-pub(crate) async fn lose(cluster: &Cluster) -> Result<()> {
-    let (pod, claim) = (mesh::pod(cluster), format!("data-{}", mesh::pod(cluster)));
-    cluster.kubectl(&["annotate", "pvc", "-n", namespace(), &claim, "quorate.dev/unprotected=true"]).await?;
-    // It stays until no pod uses it any more.
-    cluster.kubectl(&["delete", "pvc", "-n", namespace(), &claim, "--wait=false"]).await?;
-    cluster.kubectl(&["delete", "pod", "-n", namespace(), &pod]).await.map(drop)
 }
 
 fn volume(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
@@ -148,14 +144,14 @@ fn agents(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     .boxed_local()
 }
 
-/// etcd must not notice: the same pods, the same members, no gap.
-fn apiserver(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+/// etcd must not notice: the same pods, the same members, no failed write, and no gap as long as an election.
+fn apiserver(clusters: Vec<Cluster>, time: Duration) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
         let writes = Writes::start(&clusters, MAIN).await?;
         let before = member(&clusters[0]).await?;
         clusters[0].script("stop", &["apiserver"]).await?;
-        let away = wait(&writes, LONG_AWAY).await;
+        let away = wait(&writes, time).await;
         clusters[0].script("start", &["apiserver"]).await?;
         away?;
         // The status in the API server may still be the one from before, so the agents themselves are asked.
@@ -170,7 +166,9 @@ fn apiserver(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         ensure!(member(&clusters[0]).await? == before, "the member is not the one that it was");
         ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());
-        writes.kept().await
+        writes.none_failed()?;
+        let measured = writes.kept().await?;
+        Ok(Measured { figures: json!({"api_server_away_gap_ms": measured.gaps_ms}), ..measured })
     }
     .boxed_local()
 }

@@ -1,18 +1,14 @@
 //! Planned work on members in pods, while an application writes.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
-use super::disruptions::drain;
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
+use crate::faults::drain;
 use crate::mesh;
-use crate::writes::Writes;
-
-const CHANGED: Duration = Duration::from_mins(5);
+use crate::own::{CHANGED, Own, etcd};
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
@@ -21,80 +17,6 @@ pub(crate) const CASES: &[Case] = &[
     Case::shared("maintenance::hibernate_and_wake", hibernate),
     Case::alone("maintenance::the_roots_of_a_site_are_rotated", rotate),
 ];
-
-/// A federation of a case's own.
-pub(crate) struct Own<'a> {
-    pub(crate) clusters: &'a [Cluster],
-    pub(crate) name: &'static str,
-}
-
-impl Own<'_> {
-    pub(crate) async fn begin(&self, spec: &Value) -> Result<Writes> {
-        self.apply(spec).await?;
-        self.settled().await?;
-        Writes::start(self.clusters, self.name).await
-    }
-
-    async fn apply(&self, spec: &Value) -> Result<()> {
-        let text = mesh::federation(self.name, self.clusters, spec).to_string();
-        for cluster in self.clusters {
-            cluster.apply(&text).await?;
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn settled(&self) -> Result<()> {
-        mesh::until_settled(self.clusters, self.name, 3, CHANGED).await
-    }
-
-    fn pod(&self, cluster: &Cluster) -> String {
-        format!("{}-{}-0-0", self.name, cluster.name)
-    }
-
-    /// Waits for a condition on the status and the pod, in each cluster. Returns what identifies their containers.
-    async fn until(&self, what: &str, good: impl Fn(&Value, &Value) -> bool) -> Result<Vec<Value>> {
-        let mut containers = Vec::new();
-        for cluster in self.clusters {
-            let what = format!("{what} in {}", cluster.name);
-            let found = until(&what, CHANGED, async || {
-                let pod = cluster.get(namespace(), "pod", &self.pod(cluster)).await?.unwrap_or_default();
-                Ok(good(&mesh::status(cluster, self.name).await?, &pod)
-                    .then(|| etcd(&pod)["containerID"].clone()))
-            });
-            containers.push(found.await?);
-        }
-        Ok(containers)
-    }
-
-    async fn ids(&self) -> Result<Vec<Value>> {
-        let status = mesh::status(&self.clusters[0], self.name).await?;
-        let ids = status["members"].as_array().context("no members")?.iter().map(|m| m["id"].clone());
-        Ok(ids.chain([status["clusterId"].clone()]).collect())
-    }
-
-    async fn claims(&self) -> Result<Vec<Value>> {
-        let mut uids = Vec::new();
-        for cluster in self.clusters {
-            let claim = cluster.get(namespace(), "pvc", &format!("data-{}", self.pod(cluster))).await?;
-            uids.push(claim.context("no claim")?["metadata"]["uid"].clone());
-        }
-        Ok(uids)
-    }
-
-    async fn end(&self, writes: Writes, fewest: usize) -> Result<Measured> {
-        self.settled().await?;
-        writes.go_on().await?;
-        ensure!(writes.fewest() >= fewest, "only {} voters answered at some time", writes.fewest());
-        let measured = writes.kept().await?;
-        mesh::delete(self.clusters, self.name).await?;
-        Ok(measured)
-    }
-}
-
-/// The status of the container of etcd.
-fn etcd(pod: &Value) -> &Value {
-    &pod["status"]["containerStatuses"][0]
-}
 
 fn upgrade(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {

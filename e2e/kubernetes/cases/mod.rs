@@ -5,13 +5,13 @@ mod applications;
 mod backups;
 mod bootstrap;
 mod changes;
+mod cilium;
 mod connect;
 mod deletion;
 mod discovery;
 mod disruptions;
 mod gateway;
 mod gitops;
-mod history;
 mod how_to;
 mod install;
 mod losses;
@@ -27,6 +27,7 @@ mod users;
 use anyhow::{Result, ensure};
 
 use crate::case::Case;
+use crate::rights::USED_ELSEWHERE;
 
 /// All of them.
 pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
@@ -36,10 +37,10 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
         backups::CASES,
         bootstrap::CASES,
         changes::CASES,
+        cilium::CASES,
         connect::CASES,
         deletion::CASES,
         disruptions::CASES,
-        history::CASES,
         how_to::CASES,
         losses::CASES,
         lost_site::CASES,
@@ -58,12 +59,13 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
     files.into_iter().flatten()
 }
 
-/// Checks that each case of `baseline.txt` exists, and runs in any eight consecutive slices.
-pub(crate) fn baseline_exists() -> Result<()> {
+/// Checks that each case of `baseline.txt` exists, and each one that is to use a permission.
+pub(crate) fn listed_ones_exist() -> Result<()> {
     let lines = include_str!("baseline.txt").lines().filter(|line| !line.starts_with('#'));
-    for name in lines.filter_map(|line| line.split(' ').next()) {
-        let runs = |slice| all().enumerate().any(|(n, case)| case.name == name && case.is_in(n, Some(slice)));
-        ensure!((0..8).all(|first| (first..first + 8).any(runs)), "eight slices have no case {name}");
+    for name in
+        lines.filter_map(|line| line.split(' ').next()).chain(USED_ELSEWHERE.iter().map(|(_, case)| *case))
+    {
+        ensure!(all().any(|case| case.name == name), "there is no case {name}");
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! New etcds from backups: after the loss of all clusters, as a clone, and for a Kubernetes cluster itself.
 
+mod undo;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,7 +11,6 @@ use quorate_harness::page::{self, Runner};
 use quorate_link::etcd::EtcdClient;
 use serde_json::{Value, json};
 
-use super::applications::undo;
 use crate::bucket::{self, Bucket, PLACE};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
@@ -21,8 +22,9 @@ const SOON: Duration = Duration::from_mins(4);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("past::a_namespace_is_undone_and_the_etcd_goes_back_and_forward", undo::case),
-    Case::alone("past::an_encrypted_bucket_outlives_all_clusters_and_is_cloned", outlives),
+    Case::alone("past::a_namespace_is_undone_and_the_etcd_goes_back_and_forward", undo::case)
+        .etcd_clusters(3),
+    Case::alone("past::an_encrypted_bucket_outlives_all_clusters_and_is_cloned", outlives).etcd_clusters(2),
     Case::fresh("past::a_cluster_without_volumes_starts_on_its_own_backup", own_etcd),
 ];
 

@@ -11,11 +11,10 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::changes::SECOND_TAG;
 use crate::bucket::{self, Bucket};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
-use crate::mesh::{self, MAIN};
+use crate::mesh::{self, MAIN, SECOND_TAG};
 use crate::ports::TLS_BUCKET_PORT;
 use crate::writes::Writes;
 
@@ -31,7 +30,7 @@ pub(crate) const CASES: &[Case] = &[
     Case::shared("platform::image_rewritten", rewritten),
     Case::shared("platform::quota", quota),
     Case::shared("platform::pod_refused", refused),
-    Case::alone("platform::autoscaler_taint", tainted),
+    Case::healthy("platform::autoscaler_taint", tainted),
     Case::alone("platform::autoscaler_begins", spared),
     Case::shared("platform::delete_all", deleted),
     Case::shared("platform::spread_over_nodes", spread),

@@ -1,31 +1,31 @@
-//! Compares the permissions in the chart's roles with the requests in the audit logs of the API servers.
+//! The chart grants no permission that the agents do not need. That none is missing is checked in every case.
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
 use crate::case::{Case, Measured};
-use crate::cluster::{Cluster, SYSTEM};
+use crate::cluster::{Cluster, SYSTEM, until};
+use crate::mesh::{self, MAIN};
+use crate::rights::{Audit, Requests, Rights, USED_ELSEWHERE};
 
-/// It evaluates the requests of the agents in the cases before it, so `.config/nextest.toml` lets it run late.
+const SOON: Duration = Duration::from_mins(2);
+
+/// The cases.
 pub(crate) const CASES: &[Case] =
-    &[Case::alone("rights::what_is_granted_is_used_and_nothing_is_missing", used).gate()];
-
-/// The ServiceAccount of the agents.
-const AGENT: &str = "system:serviceaccount:quorate-system:quorate";
-
-/// `verb group/resource`.
-type Rights = BTreeSet<String>;
+    &[Case::alone("rights::what_is_granted_is_used_and_nothing_is_missing", used)];
 
 fn words(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// The permissions that the rules of some roles grant.
-fn granted(roles: &Value) -> Rights {
-    let mut found = Rights::new();
+/// The permissions that the roles of the chart grant.
+async fn granted(cluster: &Cluster) -> Result<Rights> {
+    let label = "app.kubernetes.io/name=quorate";
+    let roles = cluster.kubectl(&["get", "roles,clusterroles", "-A", "-l", label, "-o", "json"]).await?;
+    let (roles, mut found): (Value, _) = (serde_json::from_str(&roles)?, Rights::new());
     let all = roles["items"].as_array().into_iter().flatten().filter_map(|role| role["rules"].as_array());
     for rule in all.flatten() {
         for group in words(&rule["apiGroups"]) {
@@ -34,67 +34,38 @@ fn granted(roles: &Value) -> Rights {
             }
         }
     }
-    found
+    Ok(found)
 }
 
-/// The requests of the agent that were permitted, and those that were refused, from the lines of an audit log
-/// since a time.
-fn did(log: &str, since: &str) -> Result<(Rights, Rights)> {
-    let (mut used, mut missing) = (Rights::new(), Rights::new());
-    for line in log.lines() {
-        let event: Value = serde_json::from_str(line)?;
-        let object = &event["objectRef"];
-        let earlier = event["stageTimestamp"].as_str() < Some(since);
-        if event["user"]["username"] != AGENT || object.is_null() || earlier {
-            continue;
-        }
-        let word = |name: &str| object[name].as_str().unwrap_or_default();
-        let below = object["subresource"].as_str().map(|below| format!("/{below}")).unwrap_or_default();
-        let what = format!("{}/{}{below}", word("apiGroup"), word("resource"));
-        let verb = event["verb"].as_str().context("an event without a verb")?;
-        match event["responseStatus"]["code"].as_u64() {
-            // No permission helps in a namespace that is being deleted.
-            Some(403)
-                if event["responseStatus"]["details"]["causes"][0]["reason"] == "NamespaceTerminating" => {}
-            Some(403) => drop(missing.insert(format!("{verb} {what}"))),
-            Some(code) => {
-                used.insert(format!("{verb} {what}"));
-                // Server-side apply of an object that is not there needs the right to create it.
-                if verb == "patch" && code == 201 {
-                    used.insert(format!("create {what}"));
-                }
-            }
-            None => {}
-        }
-    }
-    Ok((used, missing))
-}
-
-async fn rights(cluster: &Cluster) -> Result<Rights> {
-    let label = "app.kubernetes.io/name=quorate";
-    let roles = cluster.kubectl(&["get", "roles,clusterroles", "-A", "-l", label, "-o", "json"]).await?;
-    Ok(granted(&serde_json::from_str(&roles)?))
-}
-
+/// Agents start as in a new cluster, and a federation is bootstrapped and deleted.
 fn used(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        let (mut all, mut used, mut missing) = (Rights::new(), Rights::new(), Rights::new());
-        let since = std::env::var("QUORATE_SINCE").context("QUORATE_SINCE")?;
-        for cluster in &clusters {
-            all.extend(rights(cluster).await?);
-            let (did, refused) = did(&cluster.audit()?, &since)?;
-            used.extend(did);
-            missing.extend(refused);
+        let (east, mut audit, mut requests) =
+            (&clusters[0], Audit::from_now(&clusters)?, Requests::default());
+        let made = ["-n", SYSTEM, "lease/quorate", "configmap/quorate-bundle"];
+        east.kubectl(&[&["annotate", "--overwrite"], &made[..], &["quorate.dev/unprotected=true"]].concat())
+            .await?;
+        let forget = [&["delete"], &made[..]].concat();
+        mesh::without_agents(&clusters[..1], async { east.kubectl(&forget).await.map(drop) }).await?;
+        mesh::main(&clusters).await?;
+        mesh::delete(&clusters, MAIN).await?;
+
+        let mut granted = granted(east).await?;
+        let count = granted.len();
+        for (right, case) in USED_ELSEWHERE {
+            ensure!(granted.remove(*right), "{case} is to use {right}, which the chart does not grant");
         }
-        let unused: Vec<&String> = all.difference(&used).collect();
-        ensure!(missing.is_empty(), "the agents in {SYSTEM} were refused {missing:?}");
-        // Only all cases on new clusters need every permission.
-        if std::env::var_os("QUORATE_WHOLE").is_none() {
-            return Ok(Measured::default());
-        }
-        ensure!(unused.is_empty(), "nothing needed {unused:?}");
-        let figures = json!({"granted": all.len(), "used": used.len(), "unused": unused, "missing": missing});
-        Ok(Measured { figures, ..Measured::default() })
+        until("a use of each permission", SOON, async || {
+            audit.read(&mut requests)?;
+            let unused: Vec<_> = granted.difference(&requests.permitted).collect();
+            ensure!(
+                unused.is_empty(),
+                "nothing needed {unused:?}; e2e/kubernetes/rights.rs may name another case"
+            );
+            Ok(Some(()))
+        })
+        .await?;
+        Ok(Measured { figures: json!({"granted": count}), ..Measured::default() })
     }
     .boxed_local()
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture, try_join_all};
 use quorate_harness::admission::KeyPairs;
+use quorate_harness::impostor::Port;
 use quorate_harness::net;
 use quorate_harness::page::{self, Runner};
 use quorate_link::pki::Scope;
@@ -16,8 +17,7 @@ use serde_json::{Value, json};
 use crate::bucket::{self, Bucket, PLACE};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
-use crate::mesh::{self, MAIN};
-use crate::ports::MESH_PORT;
+use crate::mesh::{self, Exposure, MAIN};
 use crate::writes::Writes;
 use crate::{namespaces, users};
 
@@ -27,7 +27,7 @@ const SOON: Duration = Duration::from_mins(6);
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::alone("tenants::with_a_hostile_spec_are_not_admitted", hostile),
-    Case::alone("tenants::of_the_last_release_are_isolated_by_one_command", upgraded),
+    Case::alone("tenants::of_the_last_release_are_isolated_by_one_command", upgraded).on_node_ports(),
 ];
 
 /// The namespace of the other tenant.
@@ -91,22 +91,31 @@ async fn key_pairs(clusters: &[Cluster], namespace: &str) -> Result<KeyPairs> {
 }
 
 /// The TLS ports of the case's federation and of the agents that a cluster reaches, each with its kind.
-async fn ports(clusters: &[Cluster], from: &Cluster) -> Result<Vec<(&'static str, String)>> {
+async fn ports(clusters: &[Cluster], from: &Cluster) -> Result<Vec<(&'static str, Port)>> {
     let member = words(from, namespace(), &["pod", &mesh::pod(from)], "{.status.podIP}").await?.remove(0);
     let own = [("client", 2379), ("peer", 2380), ("relay", 2382), ("supervisor", 8444), ("backup", 8445)];
-    let mut all = own.map(|(kind, port)| (kind, format!("{member}:{port}"))).to_vec();
+    let mut all = Vec::from(own.map(|(kind, port)| (kind, Port::at(&format!("{member}:{port}")))));
     let agents =
         words(from, SYSTEM, &["pods", "-l", "app.kubernetes.io/component=agent"], "{.items[*].status.podIP}");
-    all.extend(agents.await?.iter().map(|agent| ("agent", format!("{agent}:8443"))));
+    all.extend(agents.await?.iter().map(|agent| ("agent", Port::at(&format!("{agent}:8443")))));
     for to in clusters.iter().filter(|to| to.name != from.name) {
+        let named = |name: String, http2| Port { name, http2, ..Port::at(&mesh::endpoint(to)) };
+        all.push(("remote agent", named(format!("agent.{}.quorate.test", to.name), true)));
+        if mesh::exposure() == Exposure::Gateway {
+            let member = format!("{MAIN}-{}-0.{}.svc", to.name, namespace());
+            let ports = [named(member.clone(), false), named(member, true), named(host(), true)];
+            all.extend(ports.map(|port| ("remote member", port)));
+            continue;
+        }
         let exposed = words(
             to,
             namespace(),
             &["services", "-l", "quorate.dev/kind=exposure"],
             "{.items[*].spec.ports[*].nodePort}",
         );
-        all.extend(exposed.await?.iter().map(|port| ("remote member", format!("{}:{port}", to.node()))));
-        all.push(("remote agent", format!("{}:{MESH_PORT}", to.node())));
+        all.extend(
+            exposed.await?.iter().map(|port| ("remote member", Port::at(&format!("{}:{port}", to.node())))),
+        );
     }
     Ok(all)
 }
@@ -121,8 +130,8 @@ async fn admitted(clusters: &[Cluster], pairs: &KeyPairs) -> Result<BTreeMap<&'s
         let in_node = || {
             net::enter(&from.network())?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            for (kind, address) in &ports {
-                for pair in runtime.block_on(pairs.admitted(address))? {
+            for (kind, port) in &ports {
+                for pair in runtime.block_on(pairs.admitted(port))? {
                     found.entry(*kind).or_default().push(pair.to_owned());
                 }
             }

@@ -23,6 +23,10 @@ import (
 // An API server gives a request more time than this.
 const deadline = 10 * time.Second
 
+// Under quorate no write takes longer: etcd may drop one attempt of a second at a change of leader, and a busy machine
+// may delay the next.
+const longestPause = 3 * time.Second
+
 // identity is what an API server would get now: the bundle of ca-etcd, and the Secret etcd-client.
 func (s *shoot) identity(ctx context.Context) (*tls.Config, error) {
 	secret, err := etcd.GenerateClientCertificate(ctx, s.secrets)
@@ -112,8 +116,10 @@ func (s *shoot) underLoad(ctx context.Context, work ...func(context.Context) err
 	var failed error
 	for {
 		// gardenlet has no limit for pauses. etcd-druid exceeds the deadline when it restarts members, so there they are only counted.
-		if err := s.keys.put(c); failed == nil && err != nil && !s.druid {
-			failed = fmt.Errorf("a write failed: %w", err)
+		begun := time.Now()
+		err := s.keys.put(c)
+		if took := time.Since(begun); failed == nil && !s.druid {
+			failed = errors.Join(err, expect(took <= longestPause, "a write has taken %s", took))
 		}
 		select {
 		case err := <-done:

@@ -14,15 +14,17 @@ const END: &str = "<!-- End of the generated part. -->\n";
 pub(crate) fn page() -> Result<String> {
     let mut text = format!(
         "{NOTE}# Limits of tests and benchmarks\n\nA command fails if one of its figures is missing or beyond its limit. \
-         The limits are set in `e2e/limits.yaml`, and\n[measurements](../measurements.md) has the figures that were \
-         reached.\n"
+         A limit is what quorate has reached, with room\nfor the noise of a measurement. A target is what it should \
+         reach; a missed target is printed and fails nothing.\nBoth are set in `e2e/limits.yaml`, and \
+         [measurements](../measurements.md) has the figures that were reached.\n"
     );
     for section in table()? {
         writeln!(text, "\n## {}\n", section.name)?;
         writeln!(text, "Checked by {}. Conditions: {}.\n", section.command, section.conditions)?;
-        writeln!(text, "| figure | what it measures | limit |\n| --- | --- | --- |")?;
+        writeln!(text, "| figure | what it measures | limit | target |\n| --- | --- | --- | --- |")?;
         for limit in &section.limits {
-            writeln!(text, "| `{}` | {} | {limit} |", limit.figure, limit.what)?;
+            let target = limit.target().map(|target| target.to_string()).unwrap_or_default();
+            writeln!(text, "| `{}` | {} | {limit} | {target} |", limit.figure, limit.what)?;
         }
     }
     Ok(text)

@@ -4,10 +4,10 @@ use anyhow::{Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture, try_join_all};
 use serde_json::json;
 
-use super::server;
 use super::user::User;
 use crate::case::Measured;
 use crate::cluster::{Cluster, namespace};
+use crate::server;
 use crate::users::{self, denied};
 
 pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {

@@ -19,9 +19,8 @@ use quorate_link::clock::Clock;
 use quorate_link::shutdown::Shutdown;
 use tokio::time::MissedTickBehavior;
 
-use super::server;
 use crate::cluster::{Cluster, until};
-use crate::writer;
+use crate::{server, writer};
 
 /// Clients at the same time.
 const CLIENTS: u32 = 4;

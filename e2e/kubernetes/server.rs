@@ -66,12 +66,12 @@ const ADMISSION: [&str; 19] = [
 ];
 
 /// The prefix of its keys.
-pub(super) fn prefix(cluster: &Cluster) -> String {
+pub(crate) fn prefix(cluster: &Cluster) -> String {
     format!("/{NAME}/{}", cluster.name)
 }
 
 /// Starts it with the credentials in a Secret.
-pub(super) async fn start(cluster: &Cluster, secret: &str) -> Result<()> {
+pub(crate) async fn start(cluster: &Cluster, secret: &str) -> Result<()> {
     cluster.apply(&keys(cluster)?.to_string()).await?;
     cluster.apply(&pod(cluster, secret).to_string()).await
 }
@@ -133,7 +133,7 @@ fn pod(cluster: &Cluster, secret: &str) -> Value {
 }
 
 /// A client of it, which does not retry by itself.
-pub(super) async fn client(cluster: &Cluster) -> Result<Client> {
+pub(crate) async fn client(cluster: &Cluster) -> Result<Client> {
     let secret = cluster.secret(namespace(), NAME).await?.context("no keys of the API server")?;
     let root = secret.into_iter().find(|(name, _)| name == "tls.crt").context("no certificate")?.1;
     let kubeconfig: Kubeconfig = serde_json::from_value(json!({
@@ -179,7 +179,7 @@ async fn transactions(cluster: &Cluster) -> Result<usize> {
 }
 
 /// Waits until the objects that are created in this cluster are written through a member of this cluster.
-pub(super) async fn at_home(cluster: &Cluster, created: &Progress) -> Result<()> {
+pub(crate) async fn at_home(cluster: &Cluster, created: &Progress) -> Result<()> {
     let mut before = (created.count(), transactions(cluster).await?);
     until(&format!("an API server that uses the member in {}", cluster.name), HOME, async || {
         let now = (created.count(), transactions(cluster).await?);

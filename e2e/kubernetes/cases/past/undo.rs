@@ -13,11 +13,12 @@ use quorate_harness::page::{self, Runner};
 use quorate_link::clock::Clock;
 use serde_json::{Value, from_value, json};
 
-use super::{HEALED, server};
 use crate::case::Measured;
 use crate::cluster::{Cluster, until};
 use crate::mesh::{self, MAIN};
+use crate::server;
 
+const HEALED: Duration = Duration::from_mins(5);
 const SHOP: &str = "shop";
 const OBJECTS: usize = 1_000;
 
@@ -58,7 +59,7 @@ async fn delete(namespaces: &Api<Namespace>, objects: &Api<ConfigMap>) -> Result
     Ok(())
 }
 
-pub(crate) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
         let (east, key, all) = (&clusters[0], mesh::key(MAIN), &ListParams::default());

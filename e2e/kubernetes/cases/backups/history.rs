@@ -6,19 +6,13 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::{Value, json};
 
-use crate::case::{Case, Measured};
+use crate::case::Measured;
 use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 
 const SOON: Duration = Duration::from_mins(3);
 const NAME: &str = "twice";
-
-/// The cases.
-pub(crate) const CASES: &[Case] = &[
-    Case::shared("backups::the_same_name_again_has_its_own", same_name),
-    Case::alone("backups::a_cluster_that_is_gone_is_not_counted", gone),
-];
 
 async fn ask(cluster: &Cluster, args: &[&str]) -> Result<Value> {
     let text = cluster.quorate(&[args, &["--context", &cluster.name, "-o", "json"]].concat()).await?;
@@ -45,7 +39,7 @@ async fn liveness(here: &[Cluster]) -> Result<(Value, Value)> {
 }
 
 /// The agent keeps running all the time.
-fn same_name(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+pub(super) fn same_name(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let (first, second) = (liveness(&clusters[..1]).await?, liveness(&clusters[..1]).await?);
         ensure!(first.0 != second.0 && first.1 != second.1, "{first:?} and {second:?}");
@@ -67,7 +61,7 @@ fn same_name(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
     .boxed_local()
 }
 
-fn gone(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+pub(super) fn gone(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         mesh::main(&clusters).await?;
         let (east, west) = (&clusters[0], &clusters[1]);

@@ -1,0 +1,25 @@
+//! What happens to members in the cases of several subjects.
+
+use anyhow::{Context as _, Result};
+
+use crate::cluster::{Cluster, namespace};
+use crate::mesh;
+
+/// Deletes the volume of the member of a cluster, and its pod.
+pub(crate) async fn lose(cluster: &Cluster) -> Result<()> {
+    let (pod, claim) = (mesh::pod(cluster), format!("data-{}", mesh::pod(cluster)));
+    cluster.kubectl(&["annotate", "pvc", "-n", namespace(), &claim, "quorate.dev/unprotected=true"]).await?;
+    // It stays until no pod uses it any more.
+    cluster.kubectl(&["delete", "pvc", "-n", namespace(), &claim, "--wait=false"]).await?;
+    cluster.kubectl(&["delete", "pod", "-n", namespace(), &pod]).await.map(drop)
+}
+
+/// Drains the node of a pod as an operator does, and uncordons it.
+pub(crate) async fn drain(cluster: &Cluster, pod: &str) -> Result<()> {
+    let pod = cluster.get(namespace(), "pod", pod).await?.context("no pod")?;
+    let node = pod["spec"]["nodeName"].as_str().context("no node")?;
+    let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=300s"];
+    let drained = cluster.kubectl(&[&["drain", node][..], &flags].concat()).await;
+    cluster.kubectl(&["uncordon", node]).await?;
+    drained.map(drop)
+}
