@@ -3,17 +3,22 @@
 //! Members outlive their agent on purpose, and an agent takes over members that it did not start. So they cannot be
 //! found by their parent. Instead, each process of a run has a token in its environment, which its children inherit.
 
+mod scan;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use quorate_link::clock::Clock;
 use quorate_link::shutdown::Shutdown;
 use rustix::process::{Pid, Signal, WaitOptions};
+
+use scan::Scan;
 
 /// The variable that carries `<run>.<site>`. Its prefix is not `QUORATE_`: those are settings of the agent.
 const TOKEN: &str = "DEMO_OF_QUORATE";
@@ -87,6 +92,7 @@ impl Process {
 #[derive(Debug)]
 pub struct Run {
     token: String,
+    scan: Arc<Scan>,
     folder: PathBuf,
     sweeper: Child,
     alive: Option<ChildStdin>,
@@ -108,7 +114,8 @@ impl Run {
         let alive = sweeper.stdin.take();
         // Orphans become children of this process, which reaps them: a zombie would look alive to its agent.
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
-        Ok(Self { token, folder: folder.to_owned(), sweeper, alive })
+        let scan = Arc::new(Scan::for_variable(format!("{TOKEN}={token}.")));
+        Ok(Self { token, scan, folder: folder.to_owned(), sweeper, alive })
     }
 
     /// The folder of this run.
@@ -137,7 +144,7 @@ impl Run {
 
     /// All processes of this run that are alive, by site.
     pub fn processes(&self) -> Vec<Process> {
-        let mut found: Vec<Process> = find(&self.token).collect();
+        let mut found = self.scan.processes();
         found.sort_by(|a, b| (&a.site, a.kind, a.pid).cmp(&(&b.site, b.kind, b.pid)));
         found
     }
@@ -184,11 +191,11 @@ impl Run {
 
     /// Reaps dead processes of this run until `shutdown` starts: no other process waits for orphans.
     pub fn collect_dead(&self, shutdown: &Shutdown) {
-        let token = self.token.clone();
+        let scan = Arc::clone(&self.scan);
         shutdown.spawn_until(async move {
             let mut known = BTreeSet::new();
             loop {
-                collect_once(&token, &mut known);
+                collect_once(&scan, &mut known);
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
         });
@@ -197,8 +204,10 @@ impl Run {
 
 /// Reaps the dead processes among `known`, and adds new ones. Short-lived processes are left out: their parent waits
 /// for their exit status.
-fn collect_once(token: &str, known: &mut BTreeSet<i32>) {
-    known.extend(find(token).filter(|process| process.kind != Kind::Other).map(|process| process.pid));
+fn collect_once(scan: &Scan, known: &mut BTreeSet<i32>) {
+    known.extend(
+        scan.processes().iter().filter(|process| process.kind != Kind::Other).map(|process| process.pid),
+    );
     known.retain(|pid| {
         collect(*pid);
         Path::new("/proc").join(pid.to_string()).exists()
@@ -212,35 +221,6 @@ impl Drop for Run {
         // A failure can be neither handled nor reported here.
         let _ = self.sweeper.wait();
     }
-}
-
-fn find(token: &str) -> impl Iterator<Item = Process> + use<> {
-    let prefix = format!("{TOKEN}={token}.");
-    let pids = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    pids.filter_map(move |pid| examine(pid, &prefix))
-}
-
-fn examine(pid: i32, prefix: &str) -> Option<Process> {
-    let read = |file| std::fs::read(format!("/proc/{pid}/{file}")).ok();
-    let environment = read("environ")?;
-    let mut variables = environment.split(|byte| *byte == 0).filter_map(|v| std::str::from_utf8(v).ok());
-    let site = variables.find_map(|variable| variable.strip_prefix(prefix))?.to_owned();
-    // If the process exits or starts another program meanwhile, the line is cut off or belongs to that program.
-    let line = read("cmdline").filter(|_| read("environ").as_ref() == Some(&environment))?;
-    let args: Vec<String> = line
-        .split(|byte| *byte == 0)
-        .filter(|arg| !arg.is_empty())
-        .map(|arg| String::from_utf8_lossy(arg).into_owned())
-        .collect();
-    let program = Path::new(args.first()?).file_name()?.to_str()?;
-    let kind = match (program, args.get(1).map(String::as_str)) {
-        ("etcd", _) => Kind::Etcd,
-        (_, Some("agent")) => Kind::Agent,
-        (_, Some("member")) => Kind::Member,
-        _ => Kind::Other,
-    };
-    Some(Process { pid, kind, site, args })
 }
 
 /// Kills one process by its id; has no effect if it has exited.
@@ -311,11 +291,11 @@ mod tests {
         };
         until("it does not start", &|| run.processes().iter().any(|process| process.pid == pid));
         let mut known = BTreeSet::new();
-        collect_once(&run.token, &mut known);
+        collect_once(&run.scan, &mut known);
         kill(pid);
         let state = || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         until("it does not end", &|| state().contains(") Z "));
-        collect_once(&run.token, &mut known);
+        collect_once(&run.scan, &mut known);
         assert!(!child.wait().unwrap().success());
     }
 

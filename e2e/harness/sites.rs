@@ -10,6 +10,7 @@ mod settings;
 mod settled;
 mod waits;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,6 +77,8 @@ pub struct Sites {
     pub minor: Minor,
     net: Option<Arc<Net>>,
     expected: checks::Expected,
+    /// The logs of the agents, by site.
+    logs: Mutex<BTreeMap<String, events::ReadLog>>,
     /// What has to last until the checks at the end are over. It ends before the folder does.
     kept: Mutex<Vec<Arc<dyn Send + Sync>>>,
     shutdown: Shutdown,
@@ -127,6 +130,7 @@ impl Sites {
             minor,
             net,
             expected,
+            logs: Mutex::default(),
             kept: Mutex::default(),
             shutdown,
             folder,

@@ -11,7 +11,7 @@ use super::record::{Records, State};
 /// How many of the slowest cases are shown.
 const SLOWEST: usize = 10;
 /// More cases of one subject that are only due are counted instead of named.
-const NAMED: usize = 3;
+const NAMED: usize = 1;
 
 /// The state of each case.
 pub(crate) struct Verdict<'a> {
