@@ -22,6 +22,9 @@ pub(crate) const USED_ELSEWHERE: &[(&str, &str)] = &[
         "backups::two_volumes_are_lost_at_once_and_all_of_it_comes_back",
     ),
     ("patch quorate.dev/etcdusers/status", "users::have_access_as_long_as_their_objects_exist"),
+    ("delete discovery.k8s.io/endpointslices", "cilium::every_port_has_a_backend_after_each_change"),
+    ("patch policy/poddisruptionbudgets", "disruptions::a_node_is_drained"),
+    ("list /limitranges", "maintenance::members_grow_in_place_and_shrink_by_a_restart"),
     ("patch /persistentvolumeclaims", "changes::a_volume_grows"),
     ("patch /pods/resize", "maintenance::members_grow_in_place_and_shrink_by_a_restart"),
 ];

@@ -100,7 +100,9 @@ impl Records {
         let passed =
             if outcome == State::Passed { Some(ended) } else { before.and_then(|before| before.passed) };
         // A failure may take a moment, or as long as its deadlines.
-        let seconds = before.filter(|_| outcome != State::Passed).map_or(seconds, |before| before.seconds);
+        let seconds = before
+            .filter(|_| outcome != State::Passed && passed.is_some())
+            .map_or(seconds, |before| before.seconds);
         self.0.insert(case.to_owned(), Record { state, key, seconds, ended, passed });
     }
 
