@@ -346,30 +346,44 @@ impl MemberObjects {
         let reference = self.owner(federation).await?;
         let owner = Owner { federation, reference: reference.as_ref() };
         let slices = objects::fallback_slices(&owner, endpoint);
+        let (same, others): (Vec<_>, Vec<_>) = self
+            .fallback_slices(federation)
+            .await?
+            .into_iter()
+            .partition(|old| slices.iter().any(|new| objects::slices_overlap(old, new)));
+        let name = endpoint.slot.name(&federation.name).to_string();
+        let of_slot = |slice: &EndpointSlice| slice.labels().get(names::MEMBER) == Some(&name);
+        // Cilium drops an address with any slice that has it. So the one that stays is written again afterwards.
+        if !same.iter().all(of_slot) {
+            self.prune(federation, &same, &[]).await?;
+        }
         for slice in &slices {
             self.apply(federation, slice).await?;
         }
-        let there = self.fallback_slices(federation).await?;
-        let name = endpoint.slot.name(&federation.name);
-        let of_slot = |slice: &EndpointSlice| slice.labels().get(names::MEMBER) == Some(&name.to_string());
-        let there: Vec<EndpointSlice> = there.into_iter().filter(of_slot).collect();
-        self.prune(federation, &there, &slices).await?;
+        let outdated: Vec<EndpointSlice> = others.into_iter().filter(of_slot).collect();
+        self.prune(federation, &outdated, &slices).await?;
         tracing::info!(%federation, slot = %endpoint.slot, addresses = ?endpoint.clients, "remote member added as a fallback");
         Ok(())
     }
 
-    /// Removes all remote members as fallbacks, except those of the slots in `stay`.
+    /// Removes all remote members as fallbacks, except those in `stay`. A slice with the address of one of those serves
+    /// until [`Self::add_fallback`] replaces it; the result is false while there is such a slice.
     pub(crate) async fn remove_fallbacks(
         &self,
         federation: &FederationKey,
-        stay: &[&Slot],
-    ) -> Result<(), Fault> {
-        let stay: Vec<String> = stay.iter().map(|slot| slot.name(&federation.name).to_string()).collect();
-        let stays =
-            |slice: &EndpointSlice| slice.labels().get(names::MEMBER).is_some_and(|name| stay.contains(name));
-        let gone: Vec<EndpointSlice> =
-            self.fallback_slices(federation).await?.into_iter().filter(|slice| !stays(slice)).collect();
-        self.prune(federation, &gone, &[]).await
+        stay: &[&MemberEndpoint],
+    ) -> Result<bool, Fault> {
+        let owner = Owner { federation, reference: None };
+        let wanted: Vec<_> =
+            stay.iter().flat_map(|member| objects::fallback_slices(&owner, member)).collect();
+        let mut others = self.fallback_slices(federation).await?;
+        others.retain(|old| {
+            wanted.iter().all(|new| new.labels().get(names::MEMBER) != old.labels().get(names::MEMBER))
+        });
+        let (serving, gone): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|old| wanted.iter().any(|new| objects::slices_overlap(old, new)));
+        self.prune(federation, &gone, &[]).await?;
+        Ok(serving.is_empty())
     }
 
     async fn fallback_slices(&self, federation: &FederationKey) -> Result<Vec<EndpointSlice>, Fault> {

@@ -38,10 +38,12 @@ fn changes(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
         try_join_all(judges.iter_mut().map(Cilium::every_port_has_a_backend)).await?;
 
         mesh::without_agents(slice::from_ref(&clusters[0]), write_slices_of_0_3(&clusters[0])).await?;
-        until("the end of the slice for clients", SOON, async || {
-            Ok(clusters[0].get(namespace(), "endpointslice", CLIENTS).await?.is_none().then_some(()))
-        })
-        .await?;
+        for name in [CLIENTS, SECOND_FALLBACK] {
+            until(&format!("the end of {name}"), SOON, async || {
+                Ok(clusters[0].get(namespace(), "endpointslice", name).await?.is_none().then_some(()))
+            })
+            .await?;
+        }
         judges[0].every_port_has_a_backend().await.map(|()| Measured::default())
     }
     .boxed_local()
@@ -49,19 +51,24 @@ fn changes(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
 
 const PEERS: &str = "main-west-0-ipv4-8443";
 const CLIENTS: &str = "main-west-0-client-ipv4-8443";
+const FALLBACK: &str = "main-west-0-fallback-ipv4-8443";
+const SECOND_FALLBACK: &str = "main-west-1-fallback-ipv4-8443";
 
-/// Version 0.3 had a slice for each port of a member behind a gateway.
+/// Version 0.3 had a slice for each port of a member behind a gateway, and a fallback for each of those members.
 async fn write_slices_of_0_3(east: &Cluster) -> Result<()> {
-    let both = east
-        .get(namespace(), "endpointslice", PEERS)
-        .await?
-        .with_context(|| format!("{MAIN} has no {PEERS}"))?;
-    for (name, port) in [(PEERS, "peer"), (CLIENTS, "client")] {
-        let (mut slice, old) = (both.clone(), &both["metadata"]);
+    for (name, like, port, member) in [
+        (PEERS, PEERS, "peer", "main-west-0"),
+        (CLIENTS, PEERS, "client", "main-west-0"),
+        (SECOND_FALLBACK, FALLBACK, "client", "main-west-1"),
+    ] {
+        let slice = east.get(namespace(), "endpointslice", like).await?;
+        let mut slice = slice.with_context(|| format!("{MAIN} has no {like}"))?;
+        let old = slice["metadata"].take();
         slice["ports"] = json!([{"name": port, "port": 8443, "protocol": "TCP"}]);
         slice["metadata"] = json!({
             "name": name, "namespace": namespace(), "labels": old["labels"], "annotations": old["annotations"],
         });
+        slice["metadata"]["labels"]["quorate.dev/member"] = member.into();
         let agent = format!("--as=system:serviceaccount:{SYSTEM}:quorate");
         east.kubectl_with(
             &["apply", "--server-side", "--force-conflicts", &agent, "-f", "-"],

@@ -106,7 +106,7 @@ struct Applied {
     secret: Option<(Clock, BTreeSet<String>)>,
     /// The remote members that are fallbacks, with the sequence number of their addresses.
     offered: BTreeMap<Slot, u64>,
-    /// Whether outdated slices of an earlier agent were deleted.
+    /// Whether only the members that are wanted as fallbacks have slices.
     sorted: bool,
     /// The remote members that served at the last check.
     served: BTreeSet<Slot>,
@@ -213,10 +213,9 @@ impl ClientAccess {
         if now.fallbacks.is_some()
             && (!done.sorted || done.offered.keys().any(|slot| !wanted.contains_key(slot)))
         {
-            let stay: Vec<&Slot> = wanted.keys().copied().collect();
-            self.member_objects.remove_fallbacks(&self.federation, &stay).await?;
+            let stay: Vec<&MemberEndpoint> = wanted.values().copied().collect();
+            done.sorted = self.member_objects.remove_fallbacks(&self.federation, &stay).await?;
             done.offered.retain(|slot, _| wanted.contains_key(slot));
-            done.sorted = true;
         }
         let mut result = Ok(());
         for (slot, endpoint) in wanted {
