@@ -85,7 +85,13 @@ impl World {
         let (volume, node) = (&self.sites[s].volumes[v], self.node(s, v).filter(|node| node.disk)?);
         let end = (Term(node.term()), Index(node.durable() as u64));
         let epoch = volume.incarnation.as_ref()?.epoch;
-        Some(Left { slot: volume.slot.clone(), member: node.id, epoch, end, folder: "left".into() })
+        Some(Left {
+            slot: volume.slot.clone(),
+            member: node.id,
+            epoch,
+            end,
+            folder: node.id.to_string().into(),
+        })
     }
 
     /// The seed of a recovery starts: no member of the old cluster may run, and a survivor that it starts from must have
@@ -97,14 +103,20 @@ impl World {
         let Some(old) = self.clusters.last() else { return };
         let voters =
             || self.truth.conf.iter().flat_map(|conf| conf.voters()).filter(|at| *at < old.nodes.len());
-        let here = (0..old.nodes.len()).filter(|at| old.nodes[*at].site == s);
-        let (kept, left) =
-            (here.map(|at| old.acknowledged_at(at)).max(), voters().map(|at| old.acknowledged_at(at)).max());
+        let left = voters().map(|at| old.acknowledged_at(at)).max().unwrap_or(0);
+        let kept = match &grant.restore {
+            Some(Origin::Left(folder)) => {
+                let chosen =
+                    old.nodes.iter().position(|node| node.site == s && node.id.to_string() == *folder);
+                chosen.map_or(0, |at| old.acknowledged_at(at))
+            }
+            _ => left,
+        };
         if voters().any(|at| old.nodes[at].running) {
             self.violate("i7", "a voter of the old cluster runs beside the seed of a recovery".to_owned());
         }
-        if matches!(grant.restore, Some(Origin::Left(_))) && kept < left {
-            let text = format!("a recovery keeps {kept:?} writes, and a surviving voter has {left:?}");
+        if kept < left {
+            let text = format!("a recovery keeps {kept} writes, and a surviving voter has {left}");
             self.violate("no acknowledged write is lost", text);
         }
         self.sites.iter_mut().flat_map(|site| &mut site.volumes).for_each(|volume| volume.node = None);
