@@ -109,10 +109,11 @@ fn s54(minor: Minor) -> Result<Outcome> {
 }
 
 /// Every member reports every alarm, and etcd keeps one after its member is removed. quorate names the member that has
-/// it, and disarms it once that member is replaced.
+/// it when it refuses a change. That member may be removed once it is dead, and then its alarm is disarmed.
 fn left_behind(minor: Minor) -> Result<Outcome> {
-    on_sites(minor, &THREE, |sites| async move {
-        let federation = TestFederation::three(sites).await?;
+    on_sites(minor, &FOUR, |sites| async move {
+        let (three, swapped) = (sites.spec(&THREE, &["members: 3"]), sites.spec(&SWAPPED, &["members: 3"]));
+        let federation = TestFederation::with_spec(sites, &three, &THREE).await?;
         let [leader, site, _] = federation.leader_and_followers().await?;
         let id = federation.member(&site)?;
         federation.saved().await?;
@@ -120,10 +121,10 @@ fn left_behind(minor: Minor) -> Result<Outcome> {
         no_space(&federation, &leader, &id).await?;
         let refused = federation.client(&leader).await?.put("key", "value").await.err();
         ensure!(refused.and_then(|error| error.refused()) == Some(Refused::NoSpace), "writes are accepted");
-        federation.wipe(&site)?;
+        federation.apply(&swapped)?;
         federation.reported(&["I13 AlarmActive", &format!("member {id} at site {site}")]).await?;
-        let exception = format!("override: {{rule: I13, operation: ReplaceDead/{id}, by: test}}");
-        federation.apply(&federation.spec(&THREE, &["members: 3", &exception]))?;
+        federation.apply(&three)?;
+        federation.wipe(&site)?;
         federation.replaced(&site, &id, &THREE).await?;
         federation.writes().await?;
         federation.end(&THREE, 0..).await
