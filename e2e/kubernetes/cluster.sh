@@ -160,7 +160,10 @@ switch_on() {
     --service-account-private-key-file="$dir/pki/service-accounts.key" --root-ca-file="$dir/pki/ca.crt" \
     --cluster-signing-cert-file="$dir/pki/ca.crt" --cluster-signing-key-file="$dir/pki/ca.key" \
     --use-service-account-credentials --leader-elect=false --flex-volume-plugin-dir="$dir/volume-plugins"
-  launch_in_node 1 scheduler "$programs/kube-scheduler" --kubeconfig="$dir/scheduler.kubeconfig" --leader-elect=false
+  # It exits if a pod was replaced on another node while the API server was away. A real control plane starts it again.
+  # shellcheck disable=SC2016 # the inner shell expands it
+  launch_in_node 1 scheduler unshare --pid --fork --kill-child sh -c 'while :; do "$@"; sleep 1; done' sh \
+    "$programs/kube-scheduler" --kubeconfig="$dir/scheduler.kubeconfig" --leader-elect=false
   kubectl apply -f "$here/coredns.yaml" -f "$here/storage.yaml" >/dev/null
   launch "$dir" cloud unshare --pid --fork --kill-child "$here/cloud.sh" "$dir"
   within 120 "$name: ready nodes (see $dir/node-1/logs and $dir/logs)" nodes_ready "$since"
