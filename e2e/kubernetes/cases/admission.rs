@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::json;
 
+use crate::bare::{self, Agent};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
@@ -18,38 +19,33 @@ const ALONE: &str = "alone";
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::shared("admission::what_belongs_to_a_member_is_protected_and_put_back", objects),
+    Case::bare("admission::what_belongs_to_a_member_is_protected_and_put_back", objects),
     Case::alone("admission::an_agent_of_one_namespace_sees_no_other_and_has_roots_of_cert_manager", scope)
         .loses_rights(),
 ];
 
 /// An operator deletes objects of the agent: an annotation is needed for that, and the agent creates them again.
+/// `applications::whatever_the_agent_made_comes_back` shows that etcd goes on meanwhile.
 fn objects(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::main(&clusters).await?;
-        let writes = Writes::start(&clusters, MAIN).await?;
-        let (west, name) = (&clusters[1], format!("{MAIN}-{}-0", clusters[1].name));
-        for kind in ["service", "statefulset", "secret", "poddisruptionbudget"] {
-            let name = if kind == "secret" { format!("{name}-quorate") } else { name.clone() };
+        let server = &clusters[0];
+        let _agent = Agent::start(server)?;
+        let made = bare::apply(server).await?;
+        bare::protect(server).await?;
+        for (kind, name, before) in made {
             let delete = ["delete", kind, &name, "-n", namespace(), "--wait=false"];
-            let refused = west.kubectl(&delete).await.err().context("it may be deleted by mistake")?;
-            ensure!(format!("{refused:?}").contains("quorate.dev/unprotected=true"), "{refused:?}");
-            let before = west.get(namespace(), kind, &name).await?.context("it is not there")?;
-            west.kubectl(&["annotate", kind, &name, "-n", namespace(), "quorate.dev/unprotected=true"])
+            bare::is_protected(server.kubectl(&delete).await).context(kind)?;
+            server
+                .kubectl(&["annotate", kind, &name, "-n", namespace(), "quorate.dev/unprotected=true"])
                 .await?;
-            west.kubectl(&delete).await?;
-            // Not every deletion notifies the agent, so a reconcile is requested.
-            let now = format!("quorate.dev/reconcile={kind}");
-            west.kubectl(&["annotate", "--overwrite", "federatedetcd", MAIN, "-n", namespace(), &now])
-                .await?;
-            until(&format!("another {kind}"), SOON, async || {
-                let after = west.get(namespace(), kind, &name).await?;
+            server.kubectl(&delete).await?;
+            until(&format!("another {kind}"), bare::SOON, async || {
+                let after = server.get(namespace(), kind, &name).await?;
                 Ok(after.filter(|after| after["metadata"]["uid"] != before["metadata"]["uid"]).map(drop))
             })
             .await?;
         }
-        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
-        writes.kept().await
+        Ok(Measured::default())
     }
     .boxed_local()
 }

@@ -5,23 +5,17 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_core::lease::RENEW_MS;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::bare::{Agent, SITE};
+use crate::bare::{Agent, SOON, apply};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, admission_policy, namespace, until};
-use crate::mesh::{self, MAIN};
+use crate::mesh::MAIN;
 use crate::namespaces;
-
-const SOON: Duration = Duration::from_mins(1);
 
 /// Bad files that Kubernetes accepts: a ConfigMap is not a `FederatedEtcd`, but a valid object; and kubectl keeps one
 /// of two equal keys, so that the API server never sees the other.
 const OTHERS: [&str; 2] = ["not-a-federation.yaml", "duplicate-key.yaml"];
-
-/// What the agent makes for a member before its pod runs: the kind, and what follows the name of the member.
-const MADE: [(&str, &str); 4] =
-    [("statefulset", ""), ("service", ""), ("secret", "-quorate"), ("poddisruptionbudget", "")];
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
@@ -52,21 +46,6 @@ fn specs(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         Ok(Measured::default())
     }
     .boxed_local()
-}
-
-/// Applies a federation of one voter; the kind, name and content of each object of its member.
-async fn apply(server: &Cluster) -> Result<Vec<(&'static str, String, Value)>> {
-    let spec = json!({"clusters": [{"name": SITE}], "members": 1, "allowSingleVoter": true});
-    server.apply(&mesh::federation(MAIN, &[], &spec).to_string()).await?;
-    let mut made = Vec::new();
-    for (kind, suffix) in MADE {
-        let name = format!("{MAIN}-{SITE}-0{suffix}");
-        let object =
-            until(&format!("{kind} {name}"), SOON, async || server.get(namespace(), kind, &name).await)
-                .await?;
-        made.push((kind, name, object));
-    }
-    Ok(made)
 }
 
 fn deleted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {

@@ -11,6 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
+use crate::bare::{self, Agent};
 use crate::bucket::{self, Bucket};
 use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
@@ -28,11 +29,11 @@ const COMPANY: &str = "s3://backups/company";
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::shared("platform::image_rewritten", rewritten),
-    Case::shared("platform::quota", quota),
+    Case::bare("platform::quota", quota),
     Case::shared("platform::pod_refused", refused),
     Case::healthy("platform::autoscaler_taint", tainted),
     Case::alone("platform::autoscaler_begins", spared),
-    Case::shared("platform::delete_all", deleted),
+    Case::bare("platform::delete_all", deleted),
     Case::shared("platform::spread_over_nodes", spread),
     Case::shared("platform::per_federation_settings", own),
     Case::alone("platform::private_ca", private),
@@ -107,11 +108,42 @@ async fn limit(cluster: &Cluster, hard: &Value) -> Result<()> {
 /// With a quota for memory every container has to state its request.
 fn quota(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        let east = &clusters[0];
-        limit(east, &json!({"requests.memory": "100Gi", "requests.cpu": "100"})).await?;
-        east.apply(&single(east, "limited")).await?;
-        bootstrapped(east, "limited").await?;
-        gone(east, "limited").await?;
+        let server = &clusters[0];
+        let hard = json!({"requests.memory": "100Gi", "requests.cpu": "100"});
+        limit(server, &hard).await?;
+        // No controller runs here that would put the quota into effect.
+        let status = json!({"status": {"hard": hard, "used": {"requests.memory": "0", "requests.cpu": "0"}}});
+        let status = format!("--patch={status}");
+        server
+            .kubectl(&[
+                "patch",
+                "resourcequota/small",
+                "-n",
+                namespace(),
+                "--subresource=status",
+                "--type=merge",
+                &status,
+            ])
+            .await?;
+        let _agent = Agent::start(server)?;
+        let (_, name, set) = bare::apply(server).await?.remove(0);
+        let mut spec = set["spec"]["template"]["spec"].clone();
+        let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": "data"}});
+        spec["volumes"].as_array_mut().context("no volumes")?.push(volume);
+        let create = async |spec: &Value| {
+            let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+            server
+                .kubectl_with(&["create", "-n", namespace(), "--dry-run=server", "-f", "-"], &pod.to_string())
+                .await
+        };
+        let mut careless = spec.clone();
+        careless["containers"][0]["resources"] = json!({});
+        until("the effect of the quota", bare::SOON, async || match create(&careless).await {
+            Err(error) if format!("{error:#}").contains("failed quota: small") => Ok(Some(())),
+            other => other.map(|_| None),
+        })
+        .await?;
+        create(&spec).await?;
         Ok(Measured::default())
     }
     .boxed_local()
@@ -372,25 +404,25 @@ fn private(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
     .boxed_local()
 }
 
-/// Operators clean up a namespace with `kubectl delete all --all`.
+/// Operators clean up a namespace with `kubectl delete all --all`. Pods are not protected: `losses::a_pod_is_deleted`
+/// shows that they come back.
 fn deleted(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        mesh::main(&clusters).await?;
-        let east = &clusters[0];
-        let cleaned = async {
-            let refused = east.kubectl(&["delete", "all", "--all", "-n", namespace(), "--wait=false"]).await;
-            let refused = refused.err().context("everything may be deleted by mistake")?;
-            ensure!(format!("{refused:?}").contains("quorate.dev/unprotected=true"), "{refused:?}");
-            Ok(())
-        };
-        // Pods are not protected.
-        mesh::replace_pod(east, cleaned).await?;
+        let server = &clusters[0];
+        let _agent = Agent::start(server)?;
+        let made = bare::apply(server).await?;
+        bare::protect(server).await?;
+        bare::is_protected(
+            server.kubectl(&["delete", "all", "--all", "-n", namespace(), "--wait=false"]).await,
+        )?;
         let object =
-            east.get(namespace(), "federatedetcd", MAIN).await?.context("the FederatedEtcd is deleted")?;
+            server.get(namespace(), "federatedetcd", MAIN).await?.context("the FederatedEtcd is deleted")?;
         ensure!(object["metadata"]["deletionTimestamp"].is_null(), "the FederatedEtcd is being deleted");
-        mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
-        // Not before: the test writes through a Service that is not protected.
-        Writes::start(&clusters, MAIN).await?.kept().await
+        for (kind, name, before) in made {
+            let after = server.get(namespace(), kind, &name).await?.unwrap_or_default();
+            ensure!(after["metadata"]["uid"] == before["metadata"]["uid"], "the {kind} was deleted");
+        }
+        Ok(Measured::default())
     }
     .boxed_local()
 }

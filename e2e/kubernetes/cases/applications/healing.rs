@@ -12,6 +12,7 @@ use super::HEALED;
 use crate::case::Measured;
 use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
+use crate::writes::Writes;
 
 /// How long an object may be missing.
 fn limit() -> Result<Duration> {
@@ -23,18 +24,20 @@ fn limit() -> Result<Duration> {
 const KINDS: &[(&str, &str)] = &[
     ("statefulset", "quorate.dev/member=HERE"),
     ("service", "quorate.dev/member=HERE"),
+    ("secret", "quorate.dev/kind=member"),
+    ("poddisruptionbudget", "quorate.dev/member=HERE"),
     ("service", "quorate.dev/kind=exposure"),
     ("service", "app.kubernetes.io/component=client"),
     ("service", "quorate.dev/member=THERE"),
     // Those of Kubernetes' own controller have the labels of their Service.
     ("endpointslice", "quorate.dev/member=THERE,endpointslice.kubernetes.io/managed-by=quorate"),
     ("endpointslice", "quorate.dev/kind=fallback"),
-    ("secret", "quorate.dev/kind=member"),
     ("secret", "quorate.dev/kind=client"),
     ("secret", "quorate.dev/kind=highwater"),
     ("secret", "quorate.dev/kind=record"),
-    ("poddisruptionbudget", "quorate.dev/member=HERE"),
 ];
+/// The first kinds are those of the local member. No write may fail for long while they are away.
+const OF_THE_MEMBER: usize = 4;
 
 /// Exists only if the chart enables it.
 const POLICY: (&str, &str) = ("networkpolicy", "quorate.dev/federation");
@@ -103,7 +106,11 @@ pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
             kinds.push(POLICY);
         }
         let (count, mut slowest, mut away) = (kinds.len(), Duration::ZERO, Vec::new());
-        for kind in kinds {
+        let (mut writes, mut measured) = (Some(Writes::start(&clusters, MAIN).await?), Measured::default());
+        for (number, kind) in kinds.into_iter().enumerate() {
+            if let Some(writes) = writes.take_if(|_| number == OF_THE_MEMBER) {
+                measured = writes.kept().await?;
+            }
             let result = delete(west, kind).await;
             match result {
                 Ok(time) => {
@@ -122,7 +129,7 @@ pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
         ensure!(away.is_empty(), "not back within {:?}: {away:#?}", limit()?);
         let slowest_s = (slowest.as_secs_f64() * 10.0).round() / 10.0;
         let figures = json!({"kinds": count, "slowest_heal_s": slowest_s});
-        Ok(Measured { figures, ..Measured::default() })
+        Ok(Measured { figures, ..measured })
     }
     .boxed_local()
 }
