@@ -51,9 +51,17 @@ pub fn table() -> Result<Vec<Section>> {
 /// The table with this text.
 pub fn parse(text: &str) -> Result<Vec<Section>> {
     let sections: Vec<Section> = serde_saphyr::from_str(text).context("e2e/limits.yaml")?;
-    let unclear = |limit: &&Limit| limit.at_most.is_some() == limit.at_least.is_some();
+    let unclear =
+        |limit: &&Limit| limit.at_most.is_some() == limit.at_least.is_some() || !limit.number().is_finite();
     if let Some(limit) = sections.iter().flat_map(|section| &section.limits).find(unclear) {
-        bail!("e2e/limits.yaml: {} needs either at_most or at_least", limit.figure);
+        bail!("e2e/limits.yaml: {} needs a number in either at_most or at_least", limit.figure);
+    }
+    for section in &sections {
+        let named = |name: &String| sections.iter().filter(|other| other.name == *name).count();
+        let name = section.suite.iter().chain([&section.name]).find(|name| named(name) != 1);
+        if let Some(name) = name {
+            bail!("e2e/limits.yaml: there must be exactly one section with the name {name}");
+        }
     }
     Ok(sections)
 }
@@ -206,6 +214,20 @@ mod tests {
             ["full_x is 8, and the target is at least 15, the limit at least 7: d"]
         );
         assert!(section.misses(&slow, false).is_empty() && section.missed_targets(&fast).is_empty());
+    }
+
+    #[test]
+    fn a_table_that_would_guard_nothing_is_refused() {
+        let section = |head: &str, limit: &str| {
+            format!("- {{{head}, command: b, conditions: c, limits: [{{figure: x, what: d, {limit}}}]}}\n")
+        };
+        let good = section("name: a", "at_most: 1");
+        assert!(parse(&(good.clone() + &section("name: b, suite: a", "at_most: 1"))).is_ok());
+        for (head, limit) in
+            [("name: a", "at_most: 1"), ("name: b, suite: c", "at_most: 1"), ("name: b", "at_most: .inf")]
+        {
+            assert!(parse(&(good.clone() + &section(head, limit))).is_err(), "{head} {limit}");
+        }
     }
 
     #[test]

@@ -105,8 +105,9 @@ impl Command {
                 keep(&read_code(&code)?, &case, state, seconds)?;
             }
             Self::Plan { selection, seconds } => {
-                let (list, records) = (list()?, checkout::records()?);
-                for batch in plan::batches(selection.waiting(&list, &records)?, &records, seconds) {
+                let (list, records) = cases(selection.since)?;
+                let waiting = selection.waiting(&list, &records)?;
+                for batch in plan::batches(waiting, &checkout::records_ever()?, seconds) {
                     writeln!(out, "{}", batch.join(" "))?;
                 }
             }
@@ -118,8 +119,9 @@ impl Command {
 }
 
 impl Selection {
+    /// A result from the future is that of a machine whose clock is ahead.
     fn has_run(&self, case: &str, records: &Records) -> bool {
-        records.0.get(case).is_some_and(|record| record.ended >= self.since)
+        records.0.get(case).is_some_and(|record| (self.since..=Timestamp::now()).contains(&record.ended))
     }
 
     /// The selected cases that have yet to run.
@@ -136,10 +138,12 @@ impl Selection {
     }
 }
 
-fn list() -> Result<Vec<String>> {
+/// The cases on stdin, and their results.
+fn cases(since: Timestamp) -> Result<(Vec<String>, Records)> {
     let list = std::io::stdin().lock().lines().collect::<Result<Vec<_>, _>>()?;
     anyhow::ensure!(!list.is_empty(), "the list of cases is empty");
-    Ok(list)
+    let records = checkout::records()?;
+    Ok((records.with_failed_minors(list, since), records))
 }
 
 fn read_code(file: &Path) -> Result<Code> {
@@ -157,9 +161,8 @@ fn keep(before: &Code, case: &str, state: State, seconds: u64) -> Result<()> {
 }
 
 fn ran(selection: &Selection) -> Result<bool> {
-    let list = list()?;
+    let (list, records) = cases(selection.since)?;
     checkout::update(|records| records.keep_only(&list))?;
-    let records = checkout::records()?;
     let ended: Vec<_> = records.0.iter().filter(|(case, _)| selection.has_run(case, &records)).collect();
     for (case, record) in ended.iter().filter(|(_, record)| record.state != State::Passed) {
         println!("{}: {case}", record.state.name().replace('_', " "));
@@ -167,20 +170,21 @@ fn ran(selection: &Selection) -> Result<bool> {
     let count = |states: &[State]| ended.iter().filter(|(_, record)| states.contains(&record.state)).count();
     // One that is unreliable has passed in this run.
     let (passed, failed) = (count(&[State::Passed, State::Unreliable]), count(&[State::Failed]));
-    let (not_shown, waiting) = (count(&[State::NotShown]), selection.waiting(&list, &records)?.len());
+    let (not_shown, waiting) = (count(&[State::NotShown]), selection.waiting(&list, &records)?);
+    if let Some(first) = waiting.first().filter(|_| !selection.oldest || ended.is_empty()) {
+        println!("no result in this run: {first}, and {} more", waiting.len() - 1);
+    }
+    let waiting = waiting.len();
     println!("total: {passed} passed, {failed} failed");
     let line =
         serde_json::json!({"passed": passed, "failed": failed, "not_shown": not_shown, "not_run": waiting});
     println!("{line}");
-    Ok(failed == 0 && (waiting == 0 || selection.oldest))
+    Ok(failed == 0 && (waiting == 0 || selection.oldest && passed > 0))
 }
 
 fn show(load: bool, verbose: bool) -> Result<bool> {
-    let (list, records, code) = (list()?, checkout::records()?, checkout::code()?);
-    let state = |case: &str| records.state(case, &code.key(case));
-    // The list has each case on one minor of etcd, but a failure on another one counts as well.
-    let others = records.0.keys().filter(|case| !list.contains(case) && state(case).is_red());
-    let cases = list.iter().chain(others).map(|case| (case.as_str(), state(case))).collect();
+    let ((list, records), code) = (cases(Timestamp::MAX)?, checkout::code()?);
+    let cases = list.iter().map(|case| (case.as_str(), records.state(case, &code.key(case)))).collect();
     let verdict = Verdict { cases, records: &records, load, verbose };
     writeln!(std::io::stdout().lock(), "{verdict}")?;
     Ok(verdict.is_green())

@@ -37,7 +37,7 @@ fn cost(case: &str, records: &Records) -> u64 {
         MACHINES => (60, 3),
         KUBERNETES if case.ends_with("::shared") || case.ends_with("::bare") => (120, 2),
         KUBERNETES => (150, 1),
-        _ => (1_200, 1),
+        _ => (600, 1),
     };
     records.0.get(case).map_or(guess, |record| record.seconds).div_ceil(at_once)
 }

@@ -64,39 +64,55 @@ pub(crate) struct Record {
     pub(crate) passed: Option<Timestamp>,
 }
 
+impl Record {
+    /// What is known after a further run with the code that has this key.
+    fn followed_by(&self, outcome: State, key: &str) -> State {
+        match (outcome, self.state.is_red() && self.key == key) {
+            (State::Passed, true) => State::Unreliable,
+            (State::NotShown, true) => self.state,
+            _ => outcome,
+        }
+    }
+}
+
 /// The records by the names of their cases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Records(pub(crate) BTreeMap<String, Record>);
 
 impl Records {
-    /// Of two lines for one case, as after a merge, the later run counts.
+    /// Reads the file. After a merge it may have several lines for one case.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let mut records = Self::default();
-        for (line, number) in
-            text.lines().zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-        {
+        let lines = text.trim_start_matches('\u{feff}').lines().zip(1..);
+        for (line, number) in lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
             let (case, record) = parse_line(line).with_context(|| {
                 format!("{FILE}:{number} was not written by the tests: restore the line, or delete it")
             })?;
-            if records.0.get(case).is_none_or(|known| known.ended < record.ended) {
-                records.0.insert(case.to_owned(), record);
-            }
+            records.merge(case, record);
         }
         Ok(records)
+    }
+
+    /// Adds the lines that these patches of the file have added, so that a deleted line does not make its case older.
+    pub(crate) fn recall(&mut self, patches: &str) {
+        for (case, record) in patches.lines().filter_map(|line| parse_line(line.strip_prefix('+')?)) {
+            self.merge(case, record);
+        }
+    }
+
+    /// The later run counts, but it does not clear a failure with the same code.
+    fn merge(&mut self, case: &str, record: Record) {
+        let known = self.0.remove(case).unwrap_or_else(|| record.clone());
+        let (earlier, mut later) = if known.ended < record.ended { (known, record) } else { (record, known) };
+        later.state = earlier.followed_by(later.state, &later.key);
+        later.passed = later.passed.max(earlier.passed);
+        self.0.insert(case.to_owned(), later);
     }
 
     /// Adds a run, which has passed, has failed or was not shown. Only other code clears a failure.
     pub(crate) fn add(&mut self, case: &str, outcome: State, key: String, seconds: u64, ended: Timestamp) {
         let before = self.0.get(case);
-        let red = before
-            .filter(|before| before.key == key)
-            .map(|before| before.state)
-            .filter(|state| state.is_red());
-        let state = match (outcome, red) {
-            (State::Passed, Some(_)) => State::Unreliable,
-            (State::NotShown, Some(red)) => red,
-            _ => outcome,
-        };
+        let state = before.map_or(outcome, |before| before.followed_by(outcome, &key));
         let passed =
             if outcome == State::Passed { Some(ended) } else { before.and_then(|before| before.passed) };
         // A failure may take a moment, or as long as its deadlines.
@@ -108,12 +124,21 @@ impl Records {
 
     /// Forgets the cases that are not on the list, with whatever minor of etcd.
     pub(crate) fn keep_only(&mut self, list: &[String]) {
-        let listed = |case: &str| {
-            let name = without_minor(case);
-            list.iter()
-                .any(|known| known == case || name.is_some_and(|name| without_minor(known) == Some(name)))
-        };
-        self.0.retain(|case, _| listed(case));
+        self.0.retain(|case, _| is_listed(case, list));
+    }
+
+    /// The list has each case on one minor of etcd. A case that has failed on another one is due there until it passes,
+    /// and is known for the rest of the run that began at `since`.
+    pub(crate) fn with_failed_minors(&self, mut list: Vec<String>, since: Timestamp) -> Vec<String> {
+        for (case, record) in &self.0 {
+            if (record.state.is_red() || record.ended >= since)
+                && !list.contains(case)
+                && is_listed(case, &list)
+            {
+                list.push(case.clone());
+            }
+        }
+        list
     }
 
     /// What is known of a case for the code with this key.
@@ -122,6 +147,11 @@ impl Records {
             .get(case)
             .map_or(State::Missing, |record| if record.key == key { record.state } else { State::Old })
     }
+}
+
+fn is_listed(case: &str, list: &[String]) -> bool {
+    let name = without_minor(case);
+    list.iter().any(|known| known == case || name.is_some_and(|name| without_minor(known) == Some(name)))
 }
 
 fn checksum(line: &str) -> String {
@@ -191,10 +221,40 @@ mod tests {
     }
 
     #[test]
+    fn a_merge_keeps_the_failure_of_the_other_branch() {
+        let (failed, passed) = (after(&[(Failed, "k")]), after(&[(Passed, "l"), (Passed, "k")]));
+        for text in [format!("{failed}{passed}"), format!("{passed}{failed}")] {
+            assert_eq!(Records::parse(&text).unwrap().state("a", "k"), Unreliable);
+        }
+    }
+
+    #[test]
+    fn a_line_that_was_deleted_or_reverted_is_recalled() {
+        let (first, second) = (after(&[(Passed, "k")]), after(&[(Passed, "k"), (Passed, "l")]));
+        let patches = format!("+++ b/{FILE}\n{second}{first}").replace("\na ", "\n+a ");
+        for mut records in [Records::default(), first] {
+            records.recall(&patches);
+            assert_eq!(records, second);
+        }
+    }
+
+    #[test]
+    fn a_failure_on_another_minor_is_due_until_it_passes_there() {
+        let (mut records, list) = (Records::default(), vec!["a::etcd_3_6".to_owned()]);
+        for case in ["a::etcd_3_5", "a::etcd_3_6", "gone::etcd_3_5"] {
+            records.add(case, Failed, "k".into(), 1, Timestamp::UNIX_EPOCH);
+        }
+        assert_eq!(records.with_failed_minors(list.clone(), Timestamp::MAX), ["a::etcd_3_6", "a::etcd_3_5"]);
+        records.add("a::etcd_3_5", Passed, "l".into(), 1, Timestamp::UNIX_EPOCH);
+        assert_eq!(records.with_failed_minors(list.clone(), Timestamp::MAX), list);
+        assert_eq!(records.with_failed_minors(list, Timestamp::UNIX_EPOCH).len(), 2);
+    }
+
+    #[test]
     fn the_file_is_read_back_unless_it_was_edited() {
         let (first, second) = (after(&[(Failed, "k")]), after(&[(Failed, "k"), (Passed, "l")]));
         assert_eq!(Records::parse(&first.to_string()).unwrap(), first);
-        assert_eq!(Records::parse(&second.to_string().replace('\n', "\r\n")).unwrap(), second);
+        assert_eq!(Records::parse(&format!("\u{feff}{second}").replace('\n', "\r\n")).unwrap(), second);
         assert_eq!(Records::parse(&format!("{second}{first}")).unwrap(), second);
         let error = Records::parse(&first.to_string().replace("failed", "passed")).unwrap_err();
         assert!(error.to_string().starts_with("e2e/results.txt:3 "), "{error}");
