@@ -224,6 +224,8 @@ fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
             values["image"]["tag"] = "released".into();
             values["mesh"].as_object_mut().map(|mesh| mesh.remove("gateway"));
             terminal.write(name, &values.to_string())?;
+            // Today's agents would lack permissions under the old chart.
+            cluster.kubectl(&["delete", "statefulset/quorate", "-n", SYSTEM, "--cascade=foreground"]).await?;
             let helm = format!("helm --kube-context {name} -n {SYSTEM} upgrade");
             terminal.run(&format!("{helm} quorate-crds charts/quorate-crds >&2; {helm} quorate charts/quorate -f {name} >&2")).await?;
             mesh::rolled_out(cluster, SYSTEM).await
