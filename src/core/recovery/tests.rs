@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::backup::{MissingKey, Staged, StagedData};
 use crate::ballot::{self, Voter};
 use crate::federation::layout::Layout;
 use crate::federation::member::{Left, Process};
@@ -137,6 +138,15 @@ impl World {
         let voter =
             Voter { site: &me, digest, record_missing: false, foreign_data: false, unarchived_seed: false };
         ballot::vote(&self.records[site], ballot, voter)
+    }
+
+    /// Every site has prepared data that end at this revision.
+    fn stage(&mut self, revision: i64) {
+        let data = StagedData { reach: (Epoch(1), Revision(revision)), ..StagedData::default() };
+        for site in &mut self.observations {
+            site.backup.get_or_insert_default().staged =
+                Some(Box::new(Staged { spec: self.digest, result: Ok(data.clone()) }));
+        }
     }
 
     fn archive(&mut self) {
@@ -480,4 +490,49 @@ fn a_copy_of_another_etcd_is_never_restored_and_a_rejected_one_last() {
         w.at(0, snapshot).unwrap().0.site.to_string()
     };
     assert_eq!([chosen(7, false), chosen(8, false), chosen(7, true)], ["east", "west", "west"]);
+}
+
+#[test]
+fn a_rollback_starts_with_the_staged_revision_once_the_old_etcd_has_stopped() {
+    let mut w = World::new(CONFIRM);
+    w.spec = spec(&serde_json::json!({"restore": {"mode": "Snapshot", "confirm": CONFIRM, "revision": 15}}));
+    w.stage(15);
+    let source = Source::Snapshot { chain: staging::FILE.into(), revision: Revision(15) };
+    assert_eq!(w.at(0, snapshot).unwrap().1, source, "although the newest backup reaches further");
+    let list = MemberList::new(Vec::new());
+    w.observations[2].leader =
+        Some(LeaderClaim { member: MemberId(3), term: Term(2), commit: Index(1), list, checks: Vec::new() });
+    assert_eq!(w.next(2), BallotMove::SaveAndFence);
+    assert_eq!(w.refused(0), Code::WaitingForClusters, "east has no member left, and west's still leads");
+}
+
+#[test]
+fn an_encrypted_backup_is_restored_only_from_staged_data_that_reach_as_far() {
+    let mut w = World::new(CONFIRM);
+    let mut more = restore("Snapshot", CONFIRM);
+    more["backup"] = serde_json::json!({"encryption": {"recipients": ["age1example"]}});
+    w.spec = spec(&more);
+    w.stage(19);
+    assert_eq!(w.at(0, snapshot).unwrap_err().code, Code::BackupAuditing);
+    w.stage(20);
+    let source = Source::Snapshot { chain: staging::FILE.into(), revision: Revision(20) };
+    assert_eq!(w.at(0, snapshot).unwrap().1, source);
+}
+
+#[test]
+fn a_missing_key_refuses_a_restore_only_if_the_newest_backup_needs_it() {
+    let refusal = |newest| {
+        let mut w = World::new(CONFIRM);
+        let key = MissingKey { text: "age1example".into(), newest, expected: true };
+        w.observations[2].backup.as_mut().unwrap().missing_key = Some(Box::new(key));
+        w.at(0, snapshot).err().map(|reason| reason.code)
+    };
+    assert_eq!([refusal(true), refusal(false)], [Some(Code::BackupKeyMissing), None]);
+}
+
+#[test]
+fn no_site_votes_for_the_restore_of_another_uid_than_the_confirmed_one() {
+    let w = World::new(CONFIRM);
+    let ballot = Arc::new(w.at(0, |s| ballot::mint(s, Uid(8), Epoch(2))));
+    assert_eq!(w.vote(1, &ballot).unwrap_err().code, Code::RestoreOther);
 }

@@ -93,6 +93,8 @@ fn each_check_alone_holds_up_the_first_restart() {
         "StepsFirst 0"
     );
     assert_eq!(reported(|c| c.format(5, false)), "StorageVersionPending 1");
+    let begun = case(["3.6", "3.7", "3.6"], "3.7").with(|c| c.format(5, false));
+    assert_eq!(begun.next(), "StorageVersionPending 1", "also if a member has the new program already");
     assert_eq!(reported(|c| c.view.members[1].downgrading = true), "CancelDowngrade");
     assert_eq!(reported(|c| c.desired.update.pause = true), "UpdatePaused 2");
     assert_eq!(reported(|c| c.desired.update.stable_ms = c.view.settle_ms - 1), "Soaking 2");
