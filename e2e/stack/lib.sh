@@ -83,7 +83,8 @@ build() {
   (cd "$root" && cargo build "${whole[@]}" "${targets[@]}" "${@:2}" >&2)
 }
 
-verdict() { (cd "$root" && "$(target_dir)/debug/quorate-verdict" "$@"); }
+# SIGINT ends it also in a job in the background, which ignores that signal: nextest stops its cases there too.
+verdict() { (cd "$root" && env --default-signal=INT "$(target_dir)/debug/quorate-verdict" "$@"); }
 
 # The state of the checkout, for which results are kept; call it before the cases are built. It is empty if the results
 # would not be those of the checkout.

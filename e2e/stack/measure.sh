@@ -13,6 +13,7 @@ for what in "$@"; do
 done
 
 for what in "$@"; do
-  step "$stack/commands.sh" "measure::$what::load"
+  # A job in the background ignores SIGINT. The measurement has to notice it, or its interruption would count as a failure.
+  step env --default-signal=INT,QUIT "$stack/commands.sh" "measure::$what::load"
 done
 end_of_steps
