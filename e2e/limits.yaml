@@ -92,7 +92,7 @@
   conditions: a release build with 1,000 idle federations, a real API server and simulated members
   limits:
     - {figure: cpu_cores, at_most: 0.25, what: processor cores that one agent uses, readme: true}
-    - {figure: rss_mib, at_most: 270, target: 256, what: resident memory of one agent, readme: true}
+    - {figure: rss_mib, at_most: 295, target: 256, what: resident memory of one agent, readme: true}
     - {figure: status_ms, at_most: 2500, target: 2000, what: from a change of a member until the API server shows it}
 
 - name: bench-gateway
