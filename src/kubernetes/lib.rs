@@ -18,6 +18,8 @@ pub mod connect;
 pub mod gateway;
 mod host;
 pub mod members;
+#[cfg(test)]
+mod model;
 pub mod names;
 pub mod network;
 pub mod objects;
