@@ -3,7 +3,7 @@
 //! It has a subfolder for each uid that the name has had, and works on the one that is assigned. Each site has its own
 //! manifest, in the order in which files arrived.
 
-pub(crate) mod child;
+pub mod child;
 pub(crate) mod leftovers;
 pub(crate) mod listing;
 pub(crate) mod maintain;

@@ -12,14 +12,10 @@ use crate::causes::chain;
 
 /// The host fault behind an error; none if the operating system did not cause it.
 pub fn problem(error: &(dyn Error + 'static)) -> Option<Reason> {
-    let mut cause = Some(error);
-    while let Some(this) = cause {
-        if let Some(refusal) = this.downcast_ref::<io::Error>() {
-            return Some(Reason::new(code(refusal)).detail(chain(error)));
-        }
-        cause = this.source();
-    }
-    None
+    let causes = std::iter::successors(Some(error), |&this| this.source());
+    // Libraries wrap the error of the operating system in others of the same type.
+    let codes = causes.filter_map(|this| this.downcast_ref::<io::Error>().map(code));
+    codes.min_by_key(|code| *code == Code::HostFault).map(|code| Reason::new(code).detail(chain(error)))
 }
 
 /// The host fault behind an I/O error; `what` describes the failed operation and its path.

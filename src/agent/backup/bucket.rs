@@ -234,7 +234,7 @@ impl<R: Runtime> Backups<R> {
             bucket.supplied.notified().await;
             while let Some(set) = unverified() {
                 let pruned =
-                    Box::pin(self.local_backups.prune(url, there.uid, &[], bucket.credentials.as_ref()))
+                    Box::pin(self.local_backups.prune(url, there.uid, None, bucket.credentials.as_ref()))
                         .await;
                 Box::pin(there.audit(if pruned.is_ok() { Depth::Modified } else { Depth::Newest })).await?;
                 bucket.damaged.notify_one();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::{FutureExt as _, future};
 use quorate_core::backup::{FileState, Now, Outcome, Plan, Reading, Round, Sets, Work};
 use quorate_core::id::{FileId, Slot};
+use quorate_core::reason::Code;
 use quorate_link::clock::Clock;
 use tokio::sync::Notify;
 
@@ -18,8 +19,6 @@ use crate::local_backups::repository::listed;
 const DUE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before the second try to bring a full snapshot up to date.
 const CATCH_UP_RETRY: Duration = Duration::from_secs(5);
-/// `ENOSPC`, which the library of the stores passes on as text.
-const NO_SPACE: &str = "(os error 28)";
 
 impl<R: Runtime> Backups<R> {
     /// Makes every backup that is due. Never returns.
@@ -33,7 +32,9 @@ impl<R: Runtime> Backups<R> {
             {
                 let made = Box::pin(self.make(slot, &round, &reading, work)).await;
                 // The size of an incremental backup is not known beforehand.
-                if made.as_ref().is_err_and(|failure| failure.to_string().contains(NO_SPACE)) {
+                if let Err(Interrupted::Fault(Fault { problem: Some(problem), .. })) = &made
+                    && problem.code == Code::DiskFull
+                {
                     Box::pin(self.local_backups.evict(1)).await;
                 }
                 self.finish(&round, work, made);

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future;
-use quorate_backup::encryption::VARIABLE;
 use quorate_backup::store::Store;
 use quorate_core::backup::staging::{FILE, Stage};
 use quorate_core::backup::{Staged, StagedData};
@@ -20,8 +19,9 @@ use super::reader::Place;
 use super::{Backups, access, open};
 use crate::adapters::Runtime;
 use crate::fault::Fault;
+use crate::local_backups::child::{Answer, Job, Secrets, State};
+use crate::local_backups::leftovers;
 use crate::local_backups::listing::{Label, labels};
-use crate::local_backups::{child, leftovers};
 
 /// Subprocesses at the same time: after a disaster all federations of a site start at once.
 static AT_ONCE: Semaphore = Semaphore::const_new(2);
@@ -46,10 +46,6 @@ async fn until_changed(file: &Path) {
     while built.is_some() && state() == built {
         tokio::time::sleep(FILE_POLL).await;
     }
-}
-
-fn flag(name: &str, value: Option<impl std::fmt::Display>) -> Option<String> {
-    value.map(|value| format!("--{name}={value}"))
 }
 
 impl<R: Runtime> Backups<R> {
@@ -104,21 +100,17 @@ impl<R: Runtime> Backups<R> {
         }
         let newest = stage.newest.map(|(epoch, revision)| (Some(epoch.0), Some(revision.0.cast_unsigned())));
         let (epoch, revision) = newest.unwrap_or((restore.revision_epoch, restore.revision));
-        let flags = [
-            flag("of", Some(restore.confirm.uid)),
-            flag("epoch", epoch),
-            flag("revision", revision),
-            flag("raise-for-epoch", Some(restore.confirm.epoch)),
-        ];
+        let (of, raise_for_epoch) = (Some(restore.confirm.uid.to_string()), Some(restore.confirm.epoch.0));
+        let wanted = State { of, epoch, revision, at: None, raise_for_epoch };
         let keys = stage.spec.backup.as_ref().and_then(|backup| backup.identity_secret());
-        let mut causes = match self.build(&self.local_place(), &flags, keys).await {
+        let mut causes = match self.build(&self.local_place(), &wanted, keys).await {
             Err(fault) if newest.is_none() => vec![fault.to_string()],
             result => return result,
         };
         let stored = self.stored_places(Some(restore.confirm.uid)).await;
         causes.extend(stored.as_ref().err().map(Fault::to_string));
         for place in stored.unwrap_or_default() {
-            match self.build(&place, &flags, keys).await {
+            match self.build(&place, &wanted, keys).await {
                 Ok(data) => return Ok(data),
                 Err(fault) => causes.push(fault.to_string()),
             }
@@ -148,14 +140,10 @@ impl<R: Runtime> Backups<R> {
             )
         };
         let of = self.choose(&open(&place.url, place.credentials.as_ref())?, from, restricted).await?;
-        let flags = [
-            flag("of", of),
-            flag("at", from.at.as_ref()),
-            flag("revision", from.revision),
-            flag("raise-for-epoch", (from.raise_revisions == Some(true)).then_some(1)),
-        ];
+        let (at, raise_for_epoch) = (from.at.clone(), (from.raise_revisions == Some(true)).then_some(1));
+        let wanted = State { of, epoch: None, revision: from.revision, at, raise_for_epoch };
         let data = self
-            .build(&place, &flags, from.identity_secret.as_deref().or_else(|| backup.identity_secret()))
+            .build(&place, &wanted, from.identity_secret.as_deref().or_else(|| backup.identity_secret()))
             .await?;
         match self.runtime.supplies_data().await.filter(|approved| data.reach.1 < *approved) {
             Some(approved) => Err(Fault::new(format!("{} no longer reaches revision {approved}", place.url))),
@@ -179,28 +167,19 @@ impl<R: Runtime> Backups<R> {
         chosen.map_err(|why| Fault::new(format!("{}: {why}", store.url())))
     }
 
-    async fn build(
-        &self,
-        place: &Place,
-        flags: &[Option<String>],
-        keys: Option<&str>,
-    ) -> Result<StagedData, Fault> {
+    async fn build(&self, place: &Place, state: &State, keys: Option<&str>) -> Result<StagedData, Fault> {
         let (folder, identities) = (&self.local_backups.0.folder, self.identities(keys).await);
-        let mut command = child::snapshot(&self.local_backups.0.program, folder);
-        if let Some(credentials) = &place.credentials {
-            child::only_with(&mut command, credentials);
-        }
+        let job = Job::Stage { place: place.url.clone(), state: state.clone(), file: folder.join(FILE) };
         // These files may not be encrypted.
-        command.env(VARIABLE, identities.clone().unwrap_or_default().expose());
-        command.arg("stage").args(flags.iter().flatten()).arg(&place.url).arg(folder.join(FILE));
+        let usable = identities.clone().unwrap_or_default();
+        let secrets = Secrets { identities: Some(&usable), credentials: place.credentials.as_ref() };
         // The semaphore is never closed.
         let _turn = AT_ONCE.acquire().await;
-        let output = child::output(&mut command).await.map_err(|fault| {
-            // A hint is about the flags of the command.
-            let text = fault.to_string();
-            let cause = text.lines().find_map(|line| line.strip_prefix("error: ")).unwrap_or(&text);
-            Fault::new(identities.map_or_else(|fault| format!("{cause}; {fault}"), |_| cause.to_owned()))
-        })?;
-        serde_json::from_str(&output).map_err(|error| Fault::from_error(&error))
+        match (job.run(&self.local_backups.0.program, folder, secrets).await, identities) {
+            (Ok(Answer::Staged(data)), _) => Ok(data),
+            (Ok(_), _) => Err(Fault::new("the subprocess has built no data")),
+            (Err(cause), Err(fault)) => Err(Fault::new(format!("{cause}; {fault}"))),
+            (Err(cause), Ok(_)) => Err(cause),
+        }
     }
 }

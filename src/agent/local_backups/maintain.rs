@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::future;
-use quorate_backup::encryption::VARIABLE;
 use quorate_core::backup::{Assignment, BackupJob, Depth, Role, Schedule, Sets};
 use quorate_core::federation::spec::BackupSpec;
 use quorate_core::id::{FileId, Uid};
@@ -150,8 +149,8 @@ impl LocalBackups {
     async fn verify(&self, uid: Uid, set: FileId) {
         // Half of the room is for the next backup set, as long as that is not verified.
         let undoable = self.sets().map_or(true, |sets| restored_lately(&sets, Clock::unix_seconds()));
-        let most = if self.keeps_newest_only() && !undoable { 0 } else { (self.size_limit() / 2) >> 20 };
-        let verified = self.prune(&self.path(), uid, &["--max-size", &most.to_string()], None).await;
+        let most = if self.keeps_newest_only() && !undoable { 0 } else { self.size_limit() / 2 };
+        let verified = self.prune(&self.path(), uid, Some(most), None).await;
         // A bad file is found and replaced; that is no failure of the whole set.
         let scanned = self.scan(if verified.is_ok() { Depth::Modified } else { Depth::Newest }).await;
         match verified {
@@ -177,18 +176,16 @@ impl LocalBackups {
         &self,
         place: &str,
         uid: Uid,
-        options: &[&str],
+        max_bytes: Option<u64>,
         credentials: Option<&Variables>,
     ) -> Result<(), Fault> {
         // The semaphore is never closed.
         let _turn = AT_ONCE.acquire().await;
-        let mut prune = child::snapshot(&self.0.program, &self.0.folder);
-        let hours =
+        let keep_changes_hours =
             self.0.job.borrow().assignment.spec.keep_changes_hours.unwrap_or(BackupSpec::KEEP_CHANGES_H);
-        prune.args(["prune", &format!("--keep-changes={hours}")]).env(VARIABLE, self.identities().expose());
-        if let Some(variables) = credentials {
-            child::only_with(&mut prune, variables);
-        }
-        child::run(prune.args(["--output", "json", "--of", &uid.to_string(), place]).args(options)).await
+        let job =
+            child::Job::Prune { place: place.to_owned(), of: uid.to_string(), keep_changes_hours, max_bytes };
+        let secrets = child::Secrets { identities: Some(&self.identities()), credentials };
+        job.run(&self.0.program, &self.0.folder, secrets).await.map(drop)
     }
 }

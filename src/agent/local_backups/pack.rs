@@ -7,7 +7,7 @@ use quorate_backup::journal::folder;
 use quorate_core::id::Uid;
 use tokio::fs::{self, File};
 
-use super::child;
+use super::child::{Job, Secrets};
 use crate::fault::Fault;
 
 /// The object that marks the full snapshot of a revision as final: its caller was about to delete the etcd.
@@ -20,10 +20,8 @@ pub async fn packed(program: &Path, place: &Path, uid: Uid) -> Result<File, Faul
     let path = place.join("restore.qseg");
     let gone = fs::remove_file(&path).await;
     gone.or_else(absent).map_err(|error| Fault::from_error(&error))?;
-    child::run(
-        child::snapshot(program, place).args(["compact", "--of", &uid.to_string()]).arg(place).arg(&path),
-    )
-    .await?;
+    let job = Job::Pack { place: place.display().to_string(), of: uid.to_string(), file: path.clone() };
+    job.run(program, place, Secrets::default()).await?;
     let file = File::open(&path).await.map_err(|error| Fault::from_error(&error))?;
     fs::remove_file(&path).await.map_err(|error| Fault::from_error(&error))?;
     Ok(file)

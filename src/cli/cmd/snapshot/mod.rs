@@ -13,6 +13,7 @@ mod history;
 mod import;
 mod initial_cluster;
 mod inspect;
+mod job;
 mod keep;
 mod keys;
 mod list;
@@ -60,6 +61,8 @@ enum Sub {
     Prune(prune::Args),
     #[command(hide = true)]
     Stage(stage::Args),
+    #[command(hide = true)]
+    Job(job::Args),
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
@@ -72,6 +75,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         Sub::History(args) => history::run(args).await,
         Sub::Diff(args) => Box::pin(diff::run(*args)).await,
         Sub::Stage(args) => stage::run(args).await,
+        Sub::Job(args) => Box::pin(job::run(args)).await,
         Sub::List(args) => list::run(args).await,
         Sub::Inspect(args) => inspect::run(args).await,
         Sub::Verify(args) => verify::run(args).await,

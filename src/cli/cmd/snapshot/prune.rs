@@ -106,7 +106,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-fn failure(url: &str, error: NotPruned) -> Failure {
+pub(super) fn failure(url: &str, error: NotPruned) -> Failure {
     let exit = match error {
         NotPruned::Failed(error) => return failed(error),
         NotPruned::OtherTool(_) | NotPruned::Damaged(_) => Exit::Usage,

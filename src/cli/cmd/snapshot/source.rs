@@ -62,6 +62,11 @@ pub(in crate::cmd) struct Found {
 }
 
 impl Source {
+    /// What these flags select.
+    pub(super) fn new(place: String, of: Option<String>, when: When) -> Self {
+        Self { place, of, when, ..Self::default() }
+    }
+
     /// The newest state of a federation at one of its places.
     pub(in crate::cmd) fn of(place: &Place, uid: Option<Uid>, identities: &Identities) -> Self {
         let (of, provided) =

@@ -1,4 +1,5 @@
-//! `quorate snapshot stage`: builds and verifies the data of a seed, for an agent.
+//! `quorate snapshot stage`: builds and verifies the data of a seed. A running agent of 0.3 calls it after its program
+//! was replaced; later ones send a job.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,6 +14,7 @@ use quorate_snapshot::restore::BUMP;
 
 use super::source::Source;
 use crate::cmd::Outcome;
+use crate::failure::Failure;
 use crate::output::{json, print};
 
 /// Write exactly the requested state as one file, and print what it is
@@ -31,6 +33,15 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { source, file, raise_for_epoch }: Args) -> Outcome {
+    print(&json::json(&build(source, file, raise_for_epoch).await?)?);
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn build(
+    source: Source,
+    file: PathBuf,
+    raise_for_epoch: Option<u64>,
+) -> Result<StagedData, Failure> {
     source.when.in_the_past()?;
     let found = source.at(&source.when).find().await?;
     let (moment, (epoch, highest)) =
@@ -45,10 +56,9 @@ pub(super) async fn run(Args { source, file, raise_for_epoch }: Args) -> Outcome
         || format!("revision {revision}"),
         |moment| source.when.describe(Moment { revision, ..moment }),
     );
-    print(&json::json(&StagedData {
+    Ok(StagedData {
         uid: source.of.as_ref().and_then(|of| of.parse().ok()),
         reach: (Epoch(moment.unwrap_or_default().epoch), Revision(revision.cast_signed())),
         text: format!("{state}, from {}", source.name()).into(),
-    })?);
-    Ok(ExitCode::SUCCESS)
+    })
 }
