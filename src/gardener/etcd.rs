@@ -43,6 +43,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A bucket with the variables for it.
 type Store = (BTreeMap<String, String>, Bucket);
 
+/// How often a `FederatedEtcd` is applied again in one pass, after another client has written it.
+const CONFLICTS: usize = 5;
+
 pub(crate) async fn reconcile(etcd: Arc<DynamicObject>, seed: Arc<Seed>) -> kube::Result<Action> {
     let etcds = seed.api(etcd.namespace().as_deref(), &resource("Etcd"));
     if etcd.metadata.deletion_timestamp.is_some() && super::api::is_up(&etcd) {
@@ -173,7 +176,7 @@ impl Pass<'_> {
             federation["metadata"]["annotations"][tombstone::WRITTEN] = json!(folder);
         }
         // The members get their spec also while the bucket fails.
-        let written = self.write(federation, bucket.as_ref()).await?;
+        let written = self.write(federation, before, bucket.as_ref()).await?;
         marked?;
         Ok(Some(written))
     }
@@ -220,7 +223,8 @@ impl Pass<'_> {
 
     pub(crate) async fn write(
         &self,
-        federation: Value,
+        mut federation: Value,
+        before: Option<&DynamicObject>,
         bucket: Option<&Store>,
     ) -> Result<DynamicObject, Stop> {
         let name = self.etcd.name_any();
@@ -230,10 +234,26 @@ impl Pass<'_> {
                 variables.iter().map(|(name, value)| (name.clone(), ByteString(value.clone().into())));
             self.apply_secret(&translate::credentials(&name), files.collect()).await?;
         }
-        Ok(self
-            .federations
-            .patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(federation))
-            .await?)
+        // `localCopies` is taken from the object that was read, and must not replace what an operator has written since.
+        let copies = |object: &DynamicObject| object.data["spec"]["backup"]["localCopies"].clone();
+        let (mut version, mut attempts) = (before.and_then(DynamicObject::resource_version), 0..CONFLICTS);
+        loop {
+            if let Some(version) = version {
+                federation["metadata"]["resourceVersion"] = json!(version);
+            }
+            let parameters = PatchParams::apply(MANAGER).force();
+            match self.federations.patch(&name, &parameters, &Patch::Apply(&federation)).await {
+                // As a rule the agent has written the status.
+                Err(kube::Error::Api(status)) if status.code == 409 && attempts.next().is_some() => {
+                    let now = self.federations.get(&name).await?;
+                    if Some(copies(&now)) != before.map(copies) {
+                        return Err(kube::Error::Api(status).into());
+                    }
+                    version = now.resource_version();
+                }
+                written => return Ok(written?),
+            }
+        }
     }
 
     /// [`names::INITIAL`] of a new federation. It never starts empty where there are data: an API server on an

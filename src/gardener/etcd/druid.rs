@@ -210,7 +210,7 @@ impl Pass<'_> {
         if !lost.is_empty() {
             spec["clusters"][0]["lostMembers"] = json!(lost);
         }
-        self.write(federation, bucket.as_ref()).await
+        self.write(federation, before, bucket.as_ref()).await
     }
 
     /// Creates the `FederatedEtcd`, or lifts the fence once it is gone.
