@@ -74,6 +74,14 @@ pub trait Runtime: Send + Sync + 'static {
     fn outdated(&self) -> Vec<Slot> {
         Vec::new()
     }
+    /// The local slots whose volumes are on nodes that were deleted a while ago.
+    fn stranded(&self) -> Vec<Slot> {
+        Vec::new()
+    }
+    /// Deletes the volume of such a slot, so that it gets an empty one.
+    fn abandon_volume(&self, _slot: &Slot) -> impl Future<Output = Result<(), Fault>> + Send {
+        std::future::ready(Ok(()))
+    }
     /// Whether the host only starts an eviction that is permitted already: a cluster with an autoscaler.
     fn autoscaled(&self) -> bool {
         false

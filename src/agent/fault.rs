@@ -24,6 +24,12 @@ impl Fault {
         Self { text: crate::chain(error), problem: quorate_link::host::problem(error) }
     }
 
+    /// The same with the name of what has failed.
+    #[must_use]
+    pub fn of(self, what: &impl std::fmt::Display) -> Self {
+        Self { text: format!("{what}: {}", self.text), ..self }
+    }
+
     /// From a host problem.
     pub fn host(problem: Reason) -> Self {
         Self { text: problem.to_string(), problem: Some(problem) }

@@ -287,6 +287,12 @@ codes! {
     /// The FederatedEtcd is deleted with `quorate.dev/orphan=true`, but still owns objects of its members.
     OrphanFailed, None, "site {site} cannot remove the owner references from the objects of its members: {place}",
         "let the API server accept that change; the agent tries again every few seconds";
+    /// The FederatedEtcd is deleted in this cluster, and not yet in all. Kubernetes cannot take that back.
+    DeletionPending, None, "the FederatedEtcd is being deleted at site {site}, and all members run until it is deleted in every cluster; to keep them, run `{place}` here and apply the object again",
+        "delete it in the other clusters too, or follow the message";
+    /// An object of the federation has not been as desired for ten seconds.
+    ObjectNotApplied, None, "site {site} cannot keep an object of this etcd as desired: {place}",
+        "repair what the message names; the agent tries again every few seconds";
     /// A site of the effective spec has no FederatedEtcd of this name.
     SpecAbsent, Some(Rule::I13), "site {site} holds no FederatedEtcd of this name",
         "apply the same file there; an empty, missing or unmounted manifest folder is never a deletion";

@@ -326,6 +326,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::SpecDrift
         | C::SpecAbsent
         | C::SpecDeleted
+        | C::DeletionPending
         | C::NameTaken
         | C::Deleted
         | C::Retired => {
@@ -362,6 +363,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::StateNotWritable
         | C::DiskFull
         | C::OrphanFailed
+        | C::ObjectNotApplied
         | C::HostFault => vec![case.repair(Fault::Member)],
         C::LearnerTooOld | C::VersionUnsafe | C::EtcdMissing | C::EtcdTooOld | C::EtcdOtherVersion => {
             vec![case.repair(Fault::Program), correct("spec.version")]

@@ -4,6 +4,7 @@
 mod handover;
 pub mod space;
 pub mod spare;
+pub mod stuck;
 pub mod token;
 pub mod upgrade;
 pub mod window;
@@ -20,7 +21,7 @@ use upgrade::Move;
 /// Why a voter is restarted, in the order of priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// Something that only its site knows: CA roots, peer ports, an eviction or a new pod.
+    /// A [`SiteCause`].
     Site,
     /// The spec names another version of etcd. A patch brings the other options with it.
     Version,
@@ -28,6 +29,31 @@ pub enum Cause {
     Options,
     /// Its database has many free pages.
     Defragmentation,
+}
+
+/// What only the site of a voter knows about its restart, in the order of priority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SiteCause {
+    /// Its host wants to evict it, or to replace its pod.
+    Eviction {
+        /// It waits for no maintenance window.
+        urgent: bool,
+    },
+    /// It has to read its CA roots again.
+    Roots {
+        /// It waits for no maintenance window.
+        urgent: bool,
+    },
+    /// It listens for peers on other ports than it should.
+    PeerPorts,
+}
+
+/// The pods of a federation become outdated one after the other.
+const GATHER_MS: u64 = 5_000;
+
+/// Whether a pod that has been outdated for so long enters the queue. If the leader's came first, it would not be last.
+pub const fn joins_queue(leads: bool, outdated_ms: u64) -> bool {
+    !leads || outdated_ms >= GATHER_MS
 }
 
 /// One entry of the queue.

@@ -189,6 +189,8 @@ impl World {
             }
             Action::Stop(slot, _) => world.stop_for_hibernation(s, &slot, false),
             Action::Suspend(slot) => world.stop_for_hibernation(s, &slot, true),
+            // No volume is stranded here: one that is lost is empty at once.
+            Action::AbandonVolume(_) => {}
             Action::Retire(slot) => {
                 let v = world.volume(s, &slot);
                 world.judge_retirement(s, v);

@@ -37,6 +37,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.lastHeartbeatTime
+      name: Heartbeat
+      type: date
     - jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       priority: 1
@@ -1544,6 +1547,12 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              lastHeartbeatTime:
+                description: |-
+                  When the agent has written this status, RFC 3339. It does so at least every 15 minutes, so an older status has no
+                  agent and may be wrong.
+                nullable: true
+                type: string
               leader:
                 description: The id of the raft leader.
                 nullable: true

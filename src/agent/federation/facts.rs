@@ -50,6 +50,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             addresses,
             leaving: runtime.leaving(),
             outdated: runtime.outdated(),
+            stranded: runtime.stranded(),
             stale: runtime.supervisors().stale(),
             roots: peers.roots(),
             bundles_written: runtime.supervisors().bundles.written(),

@@ -212,6 +212,7 @@ async fn act(
         Action::Stop(slot, id) => runtime.supervisors().stop(&slot, id, None).await,
         Action::Suspend(slot) => runtime.suspend(&slot).await,
         Action::Retire(slot) => runtime.retire(&slot).await,
+        Action::AbandonVolume(slot) => runtime.abandon_volume(&slot).await,
     }
 }
 

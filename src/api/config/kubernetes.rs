@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quorate_core::id::ObjectName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Cidr;
+use super::duration;
 use crate::workload::{ClientService, Pods, Resources, VolumeSection, Workload};
 
 /// Settings for an agent in a Kubernetes cluster.
@@ -56,6 +58,9 @@ pub struct Kubernetes {
     /// Whether the recommendations of `VerticalPodAutoscaler`s are applied.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub vertical_autoscaling: bool,
+    /// How long the node with the volume of a member has to be deleted before the member is replaced; zero = never.
+    #[serde(serialize_with = "duration::write")]
+    pub replace_stranded_after: Duration,
     /// The folder with the roots of the other sites: `<site>.json` with `agent` and `peer`.
     pub trust: PathBuf,
     /// The folder with the roots of this site and their keys, if another tool such as cert-manager creates them:
@@ -254,6 +259,9 @@ pub(super) struct KubernetesFile {
     /// Whether the agent applies the recommendations of the `VerticalPodAutoscaler` of a federation to its members.
     /// Default: no.
     vertical_autoscaling: Option<bool>,
+    /// How long the node with the volume of a member has to be deleted before the member is replaced on a new volume.
+    /// A whole number with `s`, `m` or `h`; `0s` means never. It needs `nodes`. Default: `10m`.
+    replace_stranded_after: Option<String>,
     /// The folder with the root certificates of the other sites, one file `<site>.json` each. Default:
     /// `/etc/quorate-trust`.
     trust: Option<String>,
@@ -374,6 +382,7 @@ impl KubernetesFile {
             nodes,
             autoscaling,
             vertical_autoscaling,
+            replace_stranded_after,
             trust,
             roots,
             network_policy,
@@ -412,6 +421,14 @@ impl KubernetesFile {
                 "must name an image for a minor at least, for example \"3.6\"".to_owned(),
             );
         }
+        let delay = given(replace_stranded_after).unwrap_or_else(|| "10m".to_owned());
+        let replace_stranded_after = duration::read(&delay);
+        if replace_stranded_after.is_none() {
+            wrong(
+                "kubernetes.replaceStrandedAfter",
+                format!("{delay:?} is not a duration such as \"90s\" or \"10m\""),
+            );
+        }
         let exposure = exposure.check(wrong);
         let mode = exposure.mode;
         Some(Kubernetes {
@@ -437,6 +454,7 @@ impl KubernetesFile {
             nodes: nodes.unwrap_or(mode == ExposureMode::NodePort),
             autoscaling: autoscaling.unwrap_or(false),
             vertical_autoscaling: vertical_autoscaling.unwrap_or(false),
+            replace_stranded_after: replace_stranded_after?,
             trust: PathBuf::from(given(trust).unwrap_or_else(|| "/etc/quorate-trust".to_owned())),
             roots: given(roots).map(PathBuf::from),
             network_policy: network_policy.unwrap_or_default(),

@@ -61,6 +61,7 @@ pub const PLURAL: &str = "federatedetcds";
     printcolumn = r#"{"name": "Leader", "type": "string", "jsonPath": ".status.summary.leader"}"#,
     printcolumn = r#"{"name": "Epoch", "type": "integer", "jsonPath": ".status.epoch"}"#,
     printcolumn = r#"{"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}"#,
+    printcolumn = r#"{"name": "Heartbeat", "type": "date", "jsonPath": ".status.lastHeartbeatTime"}"#,
     printcolumn = r#"{"name": "Reason", "type": "string", "jsonPath": ".status.conditions[?(@.type==\"Ready\")].reason", "priority": 1}"#
 )]
 #[schemars(extend("x-kubernetes-validations" = rules::spec()))]

@@ -14,6 +14,10 @@ pub struct FederatedEtcdStatus {
     /// The generation of the object that this status belongs to; -1 until an agent has read the object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// When the agent has written this status, RFC 3339. It does so at least every 15 minutes, so an older status has no
+    /// agent and may be wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_heartbeat_time: Option<String>,
     /// What the printer columns show.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<Summary>,
@@ -79,6 +83,13 @@ impl FederatedEtcdStatus {
             voters: format!("{}/{}", arithmetic.alive, arithmetic.voters),
             leader: members.iter().find(|m| m.leader).map(|m| m.name.clone()).unwrap_or_default(),
         };
-        Self { observed_generation: generation, summary: Some(summary), client_tls: None, federation }
+        let last_heartbeat_time = previous.and_then(|previous| previous.last_heartbeat_time.clone());
+        Self {
+            observed_generation: generation,
+            last_heartbeat_time,
+            summary: Some(summary),
+            client_tls: None,
+            federation,
+        }
     }
 }

@@ -171,6 +171,8 @@ pub enum Action {
     Suspend(Slot),
     /// Stops the supervisor of a slot.
     Retire(Slot),
+    /// Deletes the volume of a slot, which no node can use any more.
+    AbandonVolume(Slot),
 }
 
 /// The issuer of the peer certificates of local members, and of the agent's probes; see [`crate::trust`].

@@ -44,6 +44,8 @@ pub struct Facts {
     pub leaving: Vec<Slot>,
     /// The local slots whose host replaces the supervisor as soon as it may evict the member.
     pub outdated: Vec<Slot>,
+    /// The local slots whose volumes are on nodes that were deleted a while ago.
+    pub stranded: Vec<Slot>,
     /// The local members whose etcd has to read its CA roots again.
     pub stale: Vec<Stale>,
     /// The CA roots that this site trusts.

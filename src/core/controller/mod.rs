@@ -50,7 +50,7 @@ const RESTARTS: u8 = 16;
 
 /// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
 /// write it continues.
-const STEPS: [Step; 34] = [
+const STEPS: [Step; 36] = [
     // Take the results of what was started earlier.
     Step::Always(Controller::begin),
     Step::Always(Controller::end_task),
@@ -90,6 +90,8 @@ const STEPS: [Step; 34] = [
     Step::Recorded(Controller::set_authentication),
     Step::Always(Controller::assign_backups),
     Step::Always(Controller::restart_or_evict),
+    Step::Recorded(Controller::restart_stuck_member),
+    Step::Recorded(Controller::abandon_stranded_volume),
     // Answer and publish.
     Step::Always(Controller::answer_peers),
     Step::Always(Controller::publish_and_route),
@@ -180,6 +182,7 @@ pub struct Controller {
     local: members::local::LocalWork,
     starts: Vec<members::crashes::Starts>,
     trusting: members::trust::Trusting,
+    repairing: members::repair::Repairing,
     authenticating: Option<members::client_auth::Authenticating>,
     vouching: members::vouch::Vouching,
     restarts: maintenance::restart::Restarts,
@@ -235,6 +238,7 @@ impl Controller {
             local: members::local::LocalWork::default(),
             starts: Vec::new(),
             trusting: members::trust::Trusting::default(),
+            repairing: members::repair::Repairing::default(),
             authenticating: None,
             vouching: members::vouch::Vouching::default(),
             restarts: maintenance::restart::Restarts::default(),
@@ -387,7 +391,7 @@ impl Controller {
             && self.problems().next().is_none()
             && self.missing.is_none()
             && self.rounds.is_empty()
-            && self.restarts.is_idle()
+            && self.restarts.is_idle(self.last.reconciled_at)
             && !self.specs.wanting()
             && !self.awaits_roots()
             && !self.vouching.waits()

@@ -14,5 +14,6 @@ pub mod safety;
 #[cfg(test)]
 pub(crate) mod scenario;
 pub mod step;
+pub mod stranded;
 #[cfg(test)]
 mod worlds;

@@ -266,7 +266,12 @@ impl Code {
                 "nothing is acknowledged or started whose state could not be written first; the write is retried every few \
                  seconds, and other federations of this agent keep running where possible"
             }
-            Self::OrphanFailed => "the finalizer keeps the FederatedEtcd, and its members keep running",
+            Self::OrphanFailed | Self::DeletionPending => {
+                "the finalizer keeps the FederatedEtcd, and its members keep running"
+            }
+            Self::ObjectNotApplied => {
+                "members that run keep running, and the other objects are kept as desired"
+            }
             Self::SpecRejected => "the last valid spec stays effective, and its members keep running",
             Self::NamespaceTerminating => {
                 "the members of the other sites keep running and keep this one listed; once namespace and FederatedEtcd are \
@@ -450,6 +455,8 @@ impl Code {
             | Self::NamespaceTerminating
             | Self::SpecRejected
             | Self::OrphanFailed
+            | Self::DeletionPending
+            | Self::ObjectNotApplied
             | Self::Paused
             | Self::Deleted
             | Self::NameTaken

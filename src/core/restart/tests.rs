@@ -163,3 +163,9 @@ fn writes_do_not_pause_while_another_voter_is_starting() {
         Process::Starting;
     assert_eq!([0, 1].map(|at| may_pause_writes(&view, &desired, &view.members[at])), [true, false]);
 }
+
+#[test]
+fn the_outdated_pod_of_the_leader_waits_for_those_of_the_others() {
+    let all = [(false, 0), (true, 0), (true, 4_999), (true, 5_000)];
+    assert_eq!(all.map(|(leads, outdated_ms)| joins_queue(leads, outdated_ms)), [true, false, false, true]);
+}

@@ -4,14 +4,14 @@
 
 use crate::controller::agree::rounds::{Purpose as Round, Replies};
 use crate::controller::members::local::OnSuccess;
-use crate::controller::{Action, Command, Controller, Failure, Granted, Note, Question, Reply, Stale};
+use crate::controller::{Action, Command, Controller, Failure, Granted, Note, Question, Reply};
 use crate::federation::member::{EtcdOptions, Incarnation, MemberReport, Process};
 use crate::id::{MemberId, SiteName, Slot};
 use crate::membership::step::Decision;
 use crate::reason::{Code, Reason};
 use crate::restart::spare::{self, EvictionTurn};
 use crate::restart::token::{self, TokenGrant, TokenRequest, Tokens};
-use crate::restart::{self, Cause, Restart, upgrade};
+use crate::restart::{self, Cause, Restart, SiteCause, upgrade};
 
 /// Delay after a refused request for the token: what blocks a restart takes seconds to pass.
 const TOKEN_RETRY_MS: u64 = 2_000;
@@ -48,6 +48,8 @@ pub(crate) struct Restarts {
     /// The change of what the host may evict that is in progress.
     changing: Option<Changing>,
     revoke_at: u64,
+    /// Local clock since which any local pod is outdated.
+    outdated_since: Option<u64>,
 }
 
 /// What the host may evict, as far as known.
@@ -74,8 +76,10 @@ enum Changing {
 
 impl Restarts {
     /// Whether nothing is requested, and nothing permitted that would have to be revoked within seconds.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self, reconciled_at: u64) -> bool {
         self.asked.is_none()
+            // The pod of the leader enters the queue between two reconciles.
+            && self.outdated_since.is_none_or(|since| restart::joins_queue(true, reconciled_at.saturating_sub(since)))
             && self.changing.is_none()
             && self.refused.is_none()
             && self.unused_until == 0
@@ -165,6 +169,8 @@ impl Controller {
 
     /// Restarts a local member with the options that it should have, or lets its host evict it, once permitted.
     pub(crate) fn restart_or_evict(&mut self) {
+        let since = self.restarts.outdated_since.unwrap_or(self.now);
+        self.restarts.outdated_since = (!self.facts.outdated.is_empty()).then_some(since);
         if self.now >= self.restarts.unused_until {
             self.restarts.unused_until = 0;
         }
@@ -221,20 +227,18 @@ impl Controller {
         };
         let from = self.facts.reports.iter().find(here)?.options.as_ref()?;
         let to = self.options_after(next, &i.slot, from)?;
-        let (purpose, urgent) = match next.cause {
-            Cause::Site if self.leaves(&i.slot) => (
-                Some(Purpose::Leave).filter(|_| !self.restarts.permits_eviction(&i.slot))?,
-                self.facts.leaving.contains(&i.slot),
-            ),
-            Cause::Defragmentation => (Purpose::Defragment, next.urgent),
+        let (purpose, urgent) = match (next.cause, self.site_cause(&i.slot, Some(from))) {
+            (Cause::Site, Some(SiteCause::Eviction { urgent })) => {
+                (Some(Purpose::Leave).filter(|_| !self.restarts.permits_eviction(&i.slot))?, urgent)
+            }
+            (Cause::Defragmentation, _) => (Purpose::Defragment, next.urgent),
             // Any restart reads the roots.
             _ if to != *from => {
                 let options = Purpose::Options { from: Box::new(from.clone()), to: Box::new(to) };
                 (Some(options).filter(|_| self.served_is_stored())?, next.urgent)
             }
-            Cause::Site if self.lacks_roots(&i.slot, from) => (Purpose::Roots, true),
-            Cause::Site => (Purpose::Roots, self.stale(&i.slot)?.urgent),
-            Cause::Version | Cause::Options => return None,
+            (Cause::Site, Some(SiteCause::Roots { urgent })) => (Purpose::Roots, urgent),
+            (Cause::Site | Cause::Version | Cause::Options, _) => return None,
         };
         Some(Due { incarnation: i.clone(), member, purpose, windowed: self.opening.is_some() && !urgent })
     }
@@ -261,18 +265,24 @@ impl Controller {
         Some(to)
     }
 
-    /// Whether the host waits for the permission to stop the member of a slot.
-    pub(crate) fn leaves(&self, slot: &Slot) -> bool {
-        let outdated = self.facts.outdated.contains(slot) && self.last.closed.is_none();
-        self.now >= self.restarts.unused_until && (self.facts.leaving.contains(slot) || outdated)
+    /// Why this site wants a restart of the member of a slot. `options` are those of its running etcd.
+    pub(crate) fn site_cause(&self, slot: &Slot, options: Option<&EtcdOptions>) -> Option<SiteCause> {
+        let roots = || self.rereads_roots(slot, options).map(|urgent| SiteCause::Roots { urgent });
+        let ports =
+            options.zip(self.facts.serving(slot)).filter(|(own, serving)| own.peer_ports != serving.ports);
+        self.eviction(slot).or_else(roots).or_else(|| ports.map(|_| SiteCause::PeerPorts))
     }
 
-    /// Why the etcd of a slot may be restarted now for its CA roots.
-    pub(crate) fn stale(&self, slot: &Slot) -> Option<&Stale> {
-        let report = self.facts.reports.iter().find(|report| report.slot == *slot)?;
-        let all =
-            self.facts.stale.iter().filter(|stale| stale.slot == *slot && stale.starts == report.starts);
-        all.max_by_key(|stale| stale.urgent).filter(|stale| stale.urgent || self.last.closed.is_none())
+    /// Set if the host waits for the permission to stop the member of a slot.
+    fn eviction(&self, slot: &Slot) -> Option<SiteCause> {
+        let leader = self.view().and_then(|view| view.member(view.leader?)?.slot.as_ref());
+        let outdated_ms = self.restarts.outdated_since.map_or(0, |since| self.now.saturating_sub(since));
+        let outdated = self.facts.outdated.contains(slot)
+            && self.last.closed.is_none()
+            && restart::joins_queue(leader == Some(slot), outdated_ms);
+        let urgent = self.facts.leaving.contains(slot);
+        (self.now >= self.restarts.unused_until && (urgent || outdated))
+            .then_some(SiteCause::Eviction { urgent })
     }
 
     /// Whether planned work may interrupt a member now, by the local clock.

@@ -4,6 +4,7 @@ pub(super) mod client_auth;
 pub(super) mod crashes;
 pub(super) mod local;
 mod relocate;
+pub(super) mod repair;
 pub(super) mod trust;
 pub(super) mod vouch;
 mod watermark;

@@ -170,6 +170,18 @@ impl Controller {
         EtcdOptions { trusts, ..options.clone() }
     }
 
+    /// Set if the etcd of a slot has to read its CA roots again: for the mesh, for a rotation or for provided roots. The
+    /// value is whether that waits for no maintenance window.
+    pub(crate) fn rereads_roots(&self, slot: &Slot, options: Option<&EtcdOptions>) -> Option<bool> {
+        if options.is_some_and(|options| self.lacks_roots(slot, options)) {
+            return Some(true);
+        }
+        let report = self.facts.reports.iter().find(|report| report.slot == *slot)?;
+        let all =
+            self.facts.stale.iter().filter(|stale| stale.slot == *slot && stale.starts == report.starts);
+        all.map(|stale| stale.urgent).max().filter(|urgent| *urgent || self.last.closed.is_none())
+    }
+
     /// Whether the etcd of a slot is to be restarted for roots that it has not read: those of a site of the spec, of a
     /// site that has replaced another one, of a user, or those with name constraints.
     pub(crate) fn lacks_roots(&self, slot: &Slot, options: &EtcdOptions) -> bool {

@@ -262,7 +262,6 @@ impl Controller {
             let shown = |s: &&Status| Some(s.member) == i.member && (i.granted || !s.learner);
             let options = here.and_then(|r| r.options.as_ref());
             let listens = options.map(|options| options.peer_ports == serving.ports);
-            let unread = options.is_some_and(|options| self.lacks_roots(&i.slot, options));
             Some(LocalMember {
                 slot: i.slot.clone(),
                 incarnation: i.id,
@@ -272,10 +271,7 @@ impl Controller {
                 process: here.map_or(Process::Unknown, |r| r.process.clone()),
                 options: options.map(|options| self.with_loaded_roots(&i.slot, options)),
                 moves_to: serving.moves_to.clone().filter(|_| listens == Some(true)),
-                restart: listens == Some(false)
-                    || unread
-                    || self.leaves(&i.slot)
-                    || self.stale(&i.slot).is_some(),
+                restart: self.site_cause(&i.slot, options).is_some(),
                 admitted: self.admits(&i.slot),
                 volume: here.and_then(|r| r.volume),
                 status: self.observer.statuses.get(&i.slot).filter(shown).cloned(),

@@ -46,10 +46,10 @@ impl Controller {
         slots.filter(|slot| slot.site == self.names.site).collect()
     }
 
-    /// The sites whose applications use this etcd: those of its specs, while it is desired here.
+    /// The sites whose applications use this etcd: those of its specs, until it is deleted at every site or leaves this one.
     pub fn sharing(&self) -> Vec<SiteName> {
         let known = self.local_spec.is_some() || self.record.effective.is_some();
-        if known && !self.deleted && !self.at_rest() { self.sites() } else { Vec::new() }
+        if known && !self.at_rest() { self.sites() } else { Vec::new() }
     }
 
     /// The addresses that other sites publish for their members. A site may publish only those of its own.
