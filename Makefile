@@ -1,7 +1,7 @@
 # `make` prints what there is. Each target installs what it needs (e2e/stack/setup.sh).
 .DEFAULT_GOAL := help
 .PHONY: help check test test-all test-load verdict measure lint setup demo operations day2 compat scenarios reports bad-input hostile test-snapshot \
-  test-backup test-core sim mutants exhaustive chaos bench-plan bench-agent bench-gateway bench-stall bench-backup fuzz fmt gen check-gen etcd \
+  test-backup test-core sim histories mutants exhaustive chaos bench-plan bench-agent bench-gateway bench-stall bench-backup fuzz fmt gen check-gen etcd \
   images kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup e2e-gardener test-rbac lint-charts dist test-dist clean
 
 # Arguments of the program behind a target, the number of simulated histories, the minors of etcd to build.
@@ -113,6 +113,9 @@ test-core: check ## The same as make check
 
 sim: ## N simulated histories with faults: make sim N=20000 ARGS="--seed 42 --trace"
 	@e2e/stack/sim.sh --histories $(N) $(ARGS)
+
+histories: ## N histories of accidents in a model of Kubernetes: make histories N=10000; one again: N=1 SEED=42
+	@e2e/stack/histories.sh $(N) $(SEED)
 
 mutants: ## Which mistakes in the decisions no test would notice; everything anew: ARGS=--all
 	@e2e/stack/proof.sh mutants $(ARGS)

@@ -4,7 +4,7 @@
 source "$(dirname "$0")/lib.sh"
 cd "$root"
 
-all=(unit-tests charts simulator gardener::current mutants dist
+all=(unit-tests charts simulator histories gardener::current mutants dist
   gardener::{previous,clouds,autoscaling,contract,druid,adoption,way-back}::load
   measure::{demo,operations,day2,bench-plan,bench-agent,bench-gateway,bench-stall,bench-backup}::load)
 if [[ $# -eq 0 ]]; then
@@ -20,6 +20,7 @@ run() { # CASE
     unit-tests) "$stack/test.sh" unit ;;
     charts) e2e/charts/lint.sh ;;
     simulator) "$stack/sim.sh" --histories 20000 ;;
+    histories) "$stack/histories.sh" 10000 ;;
     mutants) "$stack/proof.sh" mutants ;;
     dist) "$stack/dist.sh" && "$stack/test-dist.sh" ;;
     gardener::*) "$stack/gardener.sh" "$part" ;;

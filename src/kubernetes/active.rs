@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
+use futures::channel::mpsc;
 use futures::future::BoxFuture;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Secret;
@@ -24,12 +25,17 @@ use quorate_link::shutdown::Shutdown;
 use tokio::net::TcpListener;
 
 use crate::client::{apis, client};
+use crate::members::MemberObjects;
 use crate::network::gateway_address::GatewayAddress;
+use crate::queue::Queue;
+use crate::reconcile::Context;
 use crate::resources::{snapshots, spec_watcher};
 use crate::site::root_store::SiteSecret;
 use crate::site::{self, lease, locations, mesh_service, standby};
-use crate::watch::{cache, healing, record_watch};
-use crate::{host, members, names, users};
+use crate::watch::cache::ClusterCache;
+use crate::watch::objects::News;
+use crate::watch::record_watch;
+use crate::{host, names, users};
 
 /// How long the servers of a standby replica may take to stop when it becomes the active one.
 const STANDBY_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,16 +43,16 @@ const STANDBY_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The Kubernetes cluster, with this agent as the active replica.
 pub struct Active {
     client: Client,
-    spec_client: Client,
+    /// So that no new list waits behind the requests of federations.
+    watch_client: Client,
     section: Kubernetes,
     config: Arc<SiteConfig>,
     election: lease::LeaderElection,
-    cache: cache::ClusterCache,
-    healing: healing::Healing,
+    context: Arc<Context>,
+    news: (mpsc::UnboundedSender<News>, mpsc::UnboundedReceiver<News>),
     users: users::Users,
     controllers: Vec<BoxFuture<'static, ()>>,
     record_watch: record_watch::RecordWatch,
-    member_objects: members::MemberObjects,
 }
 
 impl Active {
@@ -58,7 +64,7 @@ impl Active {
         executable: &Path,
     ) -> Result<Self, Fault> {
         // The Lease has its own client, so that its renewal does not queue behind the requests of federations.
-        let (client, apart, spec_client) = (client().await?, client().await?, client().await?);
+        let (client, apart, watch_client) = (client().await?, client().await?, client().await?);
         let leases: Api<Lease> = Api::namespaced(apart, section.namespace.as_str());
         let pod = std::env::var("POD_NAME").unwrap_or_else(|_| config.address.to_string());
         // A replaced pod has the same name as the old one; the uid tells them apart.
@@ -79,23 +85,24 @@ impl Active {
         waiting.finish(STANDBY_SHUTDOWN_TIMEOUT).await;
         site::load(&client, section, config).await?;
         locations::load(&client, section, config).await?;
-        let (cache, healing, record_watch) =
-            (cache::ClusterCache::new(), healing::Healing::new(), record_watch::RecordWatch::default());
-        let member_objects = members::MemberObjects::new(client.clone(), healing.clone());
-        let (section, config) = (section.clone(), Arc::clone(config));
-        let (users, controllers) = (users::Users::default(), Vec::new());
+        let context = Context {
+            config: Arc::clone(config),
+            site: Arc::new(section.clone()),
+            api: MemberObjects { client: client.clone() },
+            cache: ClusterCache::new(),
+            queue: Queue::default(),
+        };
         Ok(Self {
             client,
-            spec_client,
-            section,
-            config,
+            watch_client,
+            section: section.clone(),
+            config: Arc::clone(config),
             election,
-            cache,
-            healing,
-            users,
-            controllers,
-            record_watch,
-            member_objects,
+            context: Arc::new(context),
+            news: mpsc::unbounded(),
+            users: users::Users::default(),
+            controllers: Vec::new(),
+            record_watch: record_watch::RecordWatch::default(),
         })
     }
 
@@ -111,21 +118,10 @@ impl Active {
 
     /// Runs the site-wide tasks of the active agent until dropped; ends when another replica is active.
     async fn work(mut self, registry: Arc<Registry>, pki: SitePki, shutdown: Shutdown) {
-        let here = (self.config.site.clone(), self.config.zones.clone());
-        let policies = self.section.network_policy;
         let requests =
             snapshots::answer(self.client.clone(), &self.section, Arc::clone(&registry), shutdown.clone());
-        let (client, member_objects, watcher_shutdown) =
-            (self.spec_client.clone(), self.member_objects.clone(), shutdown.clone());
-        let spec_watcher = spec_watcher::SpecWatcher::new(
-            client,
-            member_objects,
-            self.cache.clone(),
-            Arc::clone(&registry),
-            here,
-            policies,
-            watcher_shutdown,
-        );
+        let spec_watcher =
+            spec_watcher::SpecWatcher::new(Arc::clone(&self.context), registry.clone(), shutdown.clone());
         let renewed = tokio::sync::Notify::new();
         let beside = async {
             mesh_service::route_here(&self.client, &self.section, &self.config, &renewed).await;
@@ -135,13 +131,11 @@ impl Active {
                 trust,
                 Box::pin(locations::store(&self.client, &self.section, &self.config)),
             );
-            let cache = self.cache.follow(&self.client, &self.section);
-            let healing = self.healing.follow(&self.client, &self.section, &registry);
-            let records = self.record_watch.follow(&self.client, &self.section, &self.healing);
+            let records = self.record_watch.follow(&self.client, &self.section, &self.context.cache.objects);
             let others = futures::future::join_all(self.controllers);
             let users = self.users.follow(&self.client, &self.section, &registry, &spec_watcher);
-            let made = futures::future::join5(healing, records, led, others, Box::pin(users));
-            futures::future::join5(spec_watcher.watch(&self.section), requests, trust, cache, made).await;
+            let made = futures::future::join4(records, led, others, Box::pin(users));
+            futures::future::join4(spec_watcher.run(self.news.1), requests, trust, made).await;
         };
         tokio::select! {
             () = beside => {}
@@ -156,26 +150,22 @@ impl Active {
 
 impl Platform for Active {
     fn host(&self, site: Site, _: &[FederationKey]) -> Arc<dyn Host> {
-        let (section, client, cache) =
-            (Arc::new(self.section.clone()), self.client.clone(), self.cache.clone());
-        site.shutdown.spawn_until(standby::follow(client.clone(), self.section.clone(), site.clone()));
+        let (context, client, news) =
+            (Arc::clone(&self.context), self.watch_client.clone(), self.news.0.clone());
+        site.shutdown.spawn_until(async move {
+            Box::pin(context.cache.follow(&client, (&context.config, &context.site), &news)).await;
+        });
+        site.shutdown.spawn_until(standby::follow(self.client.clone(), self.section.clone(), site.clone()));
         let gateway = GatewayAddress {
-            client: client.clone(),
-            section: Arc::clone(&section),
-            cache: cache.clone(),
+            client: self.client.clone(),
+            section: Arc::clone(&self.context.site),
+            cache: self.context.cache.clone(),
             mesh: Arc::clone(&site.mesh),
         };
         site.shutdown.spawn_until(gateway.follow());
-        let (member_objects, record_watch) = (self.member_objects.clone(), self.record_watch.clone());
-        Arc::new(host::KubernetesHost {
-            users: self.users.clone(),
-            site,
-            section,
-            client,
-            cache,
-            member_objects,
-            record_watch,
-        })
+        let (context, users, record_watch) =
+            (Arc::clone(&self.context), self.users.clone(), self.record_watch.clone());
+        Arc::new(host::KubernetesHost { site, context, users, record_watch })
     }
 
     fn root_store(&self) -> Option<Box<dyn RootStore>> {

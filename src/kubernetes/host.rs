@@ -1,28 +1,28 @@
 //! Opens federations whose members are pods in this Kubernetes cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_agent::host::{Host, Opened, Site};
-use quorate_api::config::Kubernetes;
 use quorate_core::id::FederationKey;
 use quorate_link::shutdown::Shutdown;
 
-use crate::members::MemberObjects;
+use crate::reconcile::Context;
 use crate::records::SecretRecords;
 use crate::runtime::KubernetesRuntime;
 use crate::users::Users;
-use crate::watch::cache::ClusterCache;
 use crate::watch::record_watch::RecordWatch;
+
+/// How long after its start the agent opens no federation before it has listed its objects. Otherwise it would first
+/// publish members without addresses. Less than the Lease lasts, which is renewed only afterwards.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens federations with a [`KubernetesRuntime`] and records in Secrets.
 pub(crate) struct KubernetesHost {
     pub(crate) site: Site,
-    pub(crate) section: Arc<Kubernetes>,
-    pub(crate) client: kube::Client,
-    pub(crate) cache: ClusterCache,
+    pub(crate) context: Arc<Context>,
     pub(crate) users: Users,
-    pub(crate) member_objects: MemberObjects,
     pub(crate) record_watch: RecordWatch,
 }
 
@@ -34,16 +34,15 @@ impl Host for KubernetesHost {
 
     fn open<'a>(&'a self, federation: &'a FederationKey, shutdown: Shutdown) -> BoxFuture<'a, Opened> {
         Box::pin(async move {
-            let Self { site, section, client, cache, users, member_objects, record_watch } = self;
+            let Self { site, context, users, record_watch } = self;
             let site = &Site { shutdown, ..site.clone() };
-            let runtime =
-                KubernetesRuntime::new(site, section, member_objects.clone(), cache.clone(), federation);
-            runtime.load_services().await;
-            site.shutdown.spawn_until(runtime.networking());
+            let runtime = KubernetesRuntime::start(site, Arc::clone(context), federation);
+            let _ = tokio::time::timeout(LIST_TIMEOUT.saturating_sub(site.clock.elapsed()), runtime.ready())
+                .await;
             // A record that another agent has written stops this whole agent.
             let records = SecretRecords::new(
-                client,
-                member_objects.clone(),
+                &context.api.client,
+                context.api.clone(),
                 record_watch.clone(),
                 federation,
                 self.site.shutdown.clone(),
@@ -54,7 +53,8 @@ impl Host for KubernetesHost {
             let opened = Box::pin(site.open(federation, Arc::clone(&runtime), records, listens, None)).await;
             site.shutdown
                 .spawn_until(Arc::clone(&runtime).follow_users(users.clone(), opened.handle.clone()));
-            if section.backup_endpoints {
+            site.shutdown.spawn_until(Arc::clone(&runtime).connect(opened.handle.clone()));
+            if context.site.backup_endpoints {
                 site.shutdown.spawn_until(runtime.serve_backup_ports(opened.handle.clone()));
             }
             opened

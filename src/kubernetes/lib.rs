@@ -5,16 +5,18 @@
 //! | [`active`], `site` | the start: leader election, CA roots and standby replicas of the site |
 //! | `resources`, `users` | `FederatedEtcd`, `EtcdSnapshot` and `EtcdUser`: their specs and statuses |
 //! | `runtime`, `records` | the two traits of `quorate-agent`, for one federation |
-//! | `network` | routing between sites, and the fallback of clients |
+//! | `reconcile`, `queue` | which objects a federation should have, and the one task that applies the difference |
+//! | [`network`] | the addresses at which other sites reach this one |
 //! | [`gateway`] | `quorate gateway`: one port for the agent and all members of a site |
-//! | [`members`] | the requests that apply and delete the objects of members |
-//! | [`watch`] | caches of pods, nodes, Services and autoscalers, and the repair of changed objects |
+//! | [`members`] | single requests for pods, Secrets and Jobs |
+//! | [`watch`], `declared` | caches of the `FederatedEtcd`s, their objects, pods, nodes and autoscalers |
 //! | [`objects`] | pure functions that build what is applied |
 //! | [`connect`] | `quorate mesh connect` |
 
 pub mod active;
 pub mod client;
 pub mod connect;
+mod declared;
 pub mod gateway;
 mod host;
 pub mod members;
@@ -23,11 +25,12 @@ mod model;
 pub mod names;
 pub mod network;
 pub mod objects;
+mod queue;
+mod reconcile;
 mod records;
 mod resources;
 mod runtime;
 pub mod secret_files;
 mod site;
-mod starts;
 mod users;
 pub mod watch;

@@ -20,14 +20,19 @@ pub(crate) const REFRESH: &str = "quorate.dev/look";
 /// Annotation on a pod: the etcd image that was requested for it. Admission may have replaced the image itself, by a
 /// digest or a mirror.
 pub(crate) const IMAGE: &str = "quorate.dev/image";
-/// Annotation on a pod that announces a temporary stop of its member, for agents that may not read nodes.
-pub(crate) const LEAVE: &str = "quorate.dev/leave";
+/// Annotation on a pod that announces a temporary stop of its member, for agents that may not read nodes. The
+/// second name is that of quorate 0.3, which the finalizer has too.
+pub(crate) const EVICTION: [&str; 2] = ["quorate.dev/prepare-eviction", "quorate.dev/leave"];
+/// Annotation on the StatefulSet of an autoscaled member: the resources that it had before, and those without room.
+pub(crate) const RESOURCES: &str = "quorate.dev/resources";
 /// Annotation on a pod whose resources cannot be changed in place: it is replaced by a planned restart.
 pub(crate) const OUTDATED: &str = "quorate.dev/outdated";
 /// On the Secret of a member: the image that its StatefulSet had last.
 pub(crate) const LAST_IMAGE: &str = "quorate.dev/last-image";
 /// On the Secret of a member: the version of etcd that this image was chosen for.
 pub(crate) const LAST_VERSION: &str = "quorate.dev/last-version";
+/// On the Secret of a member: the further names in its certificate, for an agent that starts without a valid spec.
+pub(crate) const LAST_NAMES: &str = "quorate.dev/last-names";
 /// Label of pods that may connect to a federation as clients, with its name; used where NetworkPolicies are enabled.
 pub(crate) const CLIENT: &str = "quorate.dev/client";
 /// Annotation set by the operator on a `FederatedEtcd`: each new value triggers a full reconcile of all its objects.
@@ -139,6 +144,11 @@ pub(crate) fn selector(federation: &ObjectName, slot: &Slot) -> BTreeMap<String,
 /// The label selector for all objects of one [`KIND`] of a federation.
 pub(crate) fn of_kind(federation: &ObjectName, kind: &str) -> String {
     format!("{FEDERATION}={federation},{KIND}={kind}")
+}
+
+/// The NetworkPolicy for the members.
+pub(crate) fn policy(federation: &ObjectName) -> String {
+    format!("{federation}-members")
 }
 
 /// The client Service.

@@ -2,8 +2,8 @@
 
 pub(crate) mod autoscaling;
 pub(crate) mod cache;
-pub(crate) mod healing;
 pub mod index;
+pub(crate) mod objects;
 pub mod pod_problems;
 pub(crate) mod record_watch;
 mod refusals;
@@ -27,8 +27,9 @@ const EXPIRED: u16 = 410;
 pub(crate) struct Namespaces(BTreeSet<Option<String>>);
 
 impl Namespaces {
-    pub(crate) fn insert(&mut self, watched: Option<&str>) {
-        self.0.insert(watched.map(str::to_owned));
+    /// Returns whether it is new.
+    pub(crate) fn insert(&mut self, watched: Option<&str>) -> bool {
+        self.0.insert(watched.map(str::to_owned))
     }
 
     pub(crate) fn contains(&self, namespace: &str) -> bool {

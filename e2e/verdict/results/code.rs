@@ -29,7 +29,8 @@ const IN_CLUSTERS: &[&str] = &[KUBERNETES, "gardener", "dist", "charts", "measur
 const COUNT_ONLY_FOR: &[(&str, &[&str])] = &[
     ("charts/", IN_CLUSTERS),
     ("src/gardener/", IN_CLUSTERS),
-    ("src/kubernetes/", IN_CLUSTERS),
+    ("src/kubernetes/", &[KUBERNETES, "gardener", "dist", "charts", "measure", "histories"]),
+    ("src/kubernetes/model/", &[KUBERNETES, "histories"]),
     ("src/sim/", &[MACHINES, "simulator", "mutants", "measure"]),
     ("e2e/cases/", &[MACHINES, "measure"]),
     ("e2e/charts/", &["charts"]),

@@ -28,6 +28,9 @@ pub(super) struct Args {
     /// Network from which connections are accepted; repeat it for several [default: any]
     #[arg(long = "source", value_name = "CIDR")]
     sources: Vec<Cidr>,
+    /// Delete the Service and the Deployment of this name once its PodDisruptionBudget is gone and no member is left
+    #[arg(long, value_name = "NAME")]
+    retire: Option<String>,
     /// Port for other clusters
     #[arg(long, default_value_t = 8443)]
     port: u16,
@@ -40,11 +43,11 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { agent_name, agent, namespaces, sources, port, http_port, log_level } = args;
+    let Args { agent_name, agent, namespaces, sources, retire, port, http_port, log_level } = args;
     telemetry::init(Format::Json, &log_level).map_err(|error| Failure::new(Exit::Usage, error))?;
     let shutdown = Shutdown::new();
     shutdown.on_signals()?;
-    let options = Options { port, http_port, agent_name, agent, namespaces, sources };
+    let options = Options { port, http_port, agent_name, agent, namespaces, sources, retire };
     gateway::run(options, &shutdown).await.map_err(|error| Failure::new(Exit::Usage, error))?;
     Ok(ExitCode::SUCCESS)
 }

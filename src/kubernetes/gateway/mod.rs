@@ -2,6 +2,7 @@
 //! has no key. Its routes are Services, so it needs no agent (docs/how-to/network.md).
 
 mod connection;
+mod retire;
 mod routes;
 
 use std::collections::VecDeque;
@@ -52,6 +53,8 @@ pub struct Options {
     pub namespaces: Vec<String>,
     /// The permitted sources; empty = any.
     pub sources: Vec<Cidr>,
+    /// The name of its own Service, Deployment and budget, if it is to delete itself after its release.
+    pub retire: Option<String>,
 }
 
 struct Gateway {
@@ -71,7 +74,7 @@ pub async fn run(options: Options, shutdown: &Shutdown) -> Result<(), Fault> {
     let mut apis: Vec<Api<Service>> =
         options.namespaces.iter().map(|name| Api::namespaced(client.clone(), name)).collect();
     if apis.is_empty() {
-        apis.push(Api::all(client));
+        apis.push(Api::all(client.clone()));
     }
     let (listener, probes) = (listen(options.port).await?, listen(options.http_port).await?);
     tracing::info!(port = options.port, agent = options.agent_name, "gateway started");
@@ -88,6 +91,11 @@ pub async fn run(options: Options, shutdown: &Shutdown) -> Result<(), Fault> {
     let router = Router::new().route("/livez", get(async || "ok\n")).route("/readyz", get(ready));
     tasks.spawn(quorate_agent::http::serve(probes, router, tasks.clone()));
     tasks.spawn_until(Arc::clone(&gateway).accept(listener, tasks.clone()));
+    if let Some(name) = gateway.options.retire.clone() {
+        let gateway = Arc::clone(&gateway);
+        let is_used = move || gateway.routes.iter().any(|routes| !routes.lock().is_empty());
+        tasks.spawn_until(async move { retire::when_unused(client, &name, is_used).await });
+    }
     let drained = async {
         shutdown.signalled().await;
         tokio::time::sleep(DRAIN).await;

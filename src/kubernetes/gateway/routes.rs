@@ -72,6 +72,11 @@ impl Routes {
         }
     }
 
+    /// Whether no member is known to be behind the gateway.
+    pub(super) fn is_empty(&self) -> bool {
+        self.complete && self.all.is_empty()
+    }
+
     /// The backend for `<host>.<namespace>`, which `.svc` and the domain of any cluster may follow.
     pub(super) fn backend(&self, Hello { name, http2 }: &Hello) -> Option<SocketAddr> {
         let mut labels = name.split('.');

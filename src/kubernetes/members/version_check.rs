@@ -6,11 +6,11 @@ use kube::ResourceExt as _;
 use kube::api::{ListParams, PostParams};
 use quorate_api::config::Kubernetes;
 use quorate_core::federation::observed::Version;
-use quorate_core::id::{FederationKey, SiteName};
+use quorate_core::id::FederationKey;
 use quorate_core::reason::{Code, Reason};
 
-use super::{MemberObjects, image};
-use crate::objects::{self, Owner};
+use super::MemberObjects;
+use crate::objects;
 use crate::watch::pod_problems;
 
 /// The result of a Job: the exact version, or why no member could be started with it.
@@ -26,16 +26,11 @@ impl MemberObjects {
     pub(crate) async fn check(
         &self,
         federation: &FederationKey,
-        site: &SiteName,
         section: &Kubernetes,
-        version: &str,
+        (version, image): (&str, &str),
     ) -> Result<CheckResult, Reason> {
-        let missing = |fault| Reason::new(Code::EtcdMissing).detail(format!("{version} ({fault})"));
-        let image = image::found(section, version).map_err(missing)?;
         let unchecked = |why: String| Reason::new(Code::VersionUnchecked).detail(format!("{version}, {why}"));
-        let described = self.described(federation).await.map_err(|fault| unchecked(fault.to_string()))?;
-        let owner = Owner { federation, reference: described.owner.as_ref() };
-        let job = objects::check_job(&owner, &described.section(site, section), version, &image);
+        let job = objects::check_job(federation, section, version, image);
         let name = job.name_any();
         let failed =
             |error: kube::Error| unchecked(format!("Job {name}: {}", crate::client::refusal(&error)));

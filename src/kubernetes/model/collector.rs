@@ -11,17 +11,19 @@ fn owners(object: &Value) -> impl Iterator<Item = &Value> {
 
 impl Store {
     /// Runs until it has nothing to do.
-    pub(crate) fn collect(&mut self) {
+    pub(super) fn collect(&mut self) {
         while self.collect_one() {}
     }
 
     fn collect_one(&mut self) -> bool {
         let (all, version) = (self.all(), self.journal.len());
-        let find = |uid: &Value| all.iter().map(|(_, object)| object).find(|one| one["metadata"]["uid"] == *uid);
+        let find =
+            |uid: &Value| all.iter().map(|(_, object)| object).find(|one| one["metadata"]["uid"] == *uid);
         let waits = |owner: &Value| is_deleting(owner) && has_finalizer(owner, FOREGROUND);
         for (key, object) in &all {
             let uid = &object["metadata"]["uid"];
-            let dependents = || all.iter().filter(|(_, other)| owners(other).any(|owner| owner["uid"] == *uid));
+            let dependents =
+                || all.iter().filter(|(_, other)| owners(other).any(|owner| owner["uid"] == *uid));
             if is_deleting(object) && has_finalizer(object, ORPHAN) {
                 for (key, dependent) in dependents() {
                     let rest: Vec<_> = owners(dependent).filter(|owner| owner["uid"] != *uid).collect();
@@ -37,7 +39,11 @@ impl Store {
                 let found: Vec<_> = owners(object).filter_map(|owner| find(&owner["uid"])).collect();
                 if found.iter().all(|owner| waits(owner)) {
                     let waited_for = !found.is_empty() && dependents().next().is_some();
-                    let _ = self.delete(Actor::Collector, key, if waited_for { "Foreground" } else { "Background" });
+                    let _ = self.delete(
+                        Actor::Collector,
+                        key,
+                        if waited_for { "Foreground" } else { "Background" },
+                    );
                 }
             }
             if self.journal.len() != version {

@@ -66,15 +66,3 @@ pub(super) fn keep_unchanged(owned: &mut Value, before: &Value, after: &Value) {
 pub(super) fn count(fields: &Value) -> usize {
     fields.as_object().map_or(1, |all| all.values().map(count).sum())
 }
-
-/// Whether an object has all fields of `part` with their values.
-pub(super) fn contains(object: &Value, part: &Value) -> bool {
-    match (object, part) {
-        (_, Value::Object(fields)) => fields.iter().all(|(name, value)| contains(&object[name], value)),
-        (Value::Array(all), Value::Array(parts)) => {
-            all.len() == parts.len() && all.iter().zip(parts).all(|(one, part)| contains(one, part))
-        }
-        (Value::String(text), Value::String(part)) => text.trim_start_matches("mirror.test/") == part,
-        _ => object == part,
-    }
-}

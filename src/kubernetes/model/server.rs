@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use futures::channel::mpsc;
 use kube::Client;
 use parking_lot::Mutex;
+use quorate_link::clock;
 use serde_json::{Value, json};
 
 use super::store::{Actor, CONFLICT, Change, NOT_FOUND, Outcome, Refusal, Store, Webhook, Write, key};
@@ -40,7 +41,11 @@ impl Selection {
     }
 
     fn text(&self, object: &Value) -> String {
-        if self.metadata_only { format!(r#"{{"metadata":{}}}"#, object["metadata"]) } else { object.to_string() }
+        if self.metadata_only {
+            format!(r#"{{"metadata":{}}}"#, object["metadata"])
+        } else {
+            object.to_string()
+        }
     }
 
     /// The line of a watch for a change, if it concerns these objects.
@@ -65,20 +70,23 @@ struct Watch {
     lines: mpsc::UnboundedSender<String>,
 }
 
-pub(crate) struct State {
-    pub(crate) store: Store,
+pub(super) struct State {
+    pub(super) store: Store,
     watches: Vec<Watch>,
     /// The watches of this resource get no events.
-    pub(crate) lagging: Option<&'static str>,
+    pub(super) lagging: Option<&'static str>,
     /// One in so many requests fails; none with zero.
-    pub(crate) failing: u32,
+    pub(super) failing: u32,
     /// The requests of the agent other than watches.
-    pub(crate) requests: Vec<String>,
+    pub(super) requests: Vec<String>,
+    /// The time of the last reconcile, and how many there have been at that time.
+    pub(super) reconciles: (u64, u32),
+    pub(super) spins: bool,
 }
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Server(Arc<Mutex<State>>);
+pub(super) struct Server(Arc<Mutex<State>>);
 
 fn refused(Refusal(code, reason): Refusal) -> Value {
     let causes = [json!({"reason": reason, "message": reason})];
@@ -89,7 +97,8 @@ fn refused(Refusal(code, reason): Refusal) -> Value {
 }
 
 fn response(answer: Result<String, Refusal>) -> Response<Body> {
-    let (code, text) = answer.map_or_else(|refusal| (refusal.0, refused(refusal).to_string()), |text| (200, text));
+    let (code, text) =
+        answer.map_or_else(|refusal| (refusal.0, refused(refusal).to_string()), |text| (200, text));
     Response::builder().status(code).body(text.into()).unwrap()
 }
 
@@ -107,15 +116,22 @@ impl State {
         let Self { watches, store, lagging, .. } = self;
         watches.retain(|watch| !watch.lines.is_closed());
         for watch in watches.iter_mut().filter(|watch| *lagging != Some(&watch.selection.resource)) {
-            for line in store.journal[watch.version..].iter().filter_map(|change| watch.selection.event(change)) {
+            for line in
+                store.journal[watch.version..].iter().filter_map(|change| watch.selection.event(change))
+            {
                 let _ = watch.lines.unbounded_send(line);
             }
             watch.version = store.journal.len();
         }
     }
 
+    /// Whether the next request fails.
+    pub(super) fn fails(&self) -> bool {
+        self.failing > 0 && fastrand::u32(..self.failing) == 0
+    }
+
     /// Ends the watches of a resource, so that the events that they have not got are lost.
-    pub(crate) fn expire(&mut self, resource: &str) {
+    pub(super) fn expire(&mut self, resource: &str) {
         for watch in self.watches.extract_if(.., |watch| watch.selection.resource == resource) {
             let line = json!({"type": "ERROR", "object": refused(Refusal(410, "Expired"))});
             let _ = watch.lines.unbounded_send(format!("{line}\n"));
@@ -140,9 +156,12 @@ impl State {
         self.requests.push(format!("{} {resource}/{name}/{below}", parts.method));
         if parts.method == Method::GET && name.is_empty() {
             let all = self.store.list(resource);
-            let items: Vec<_> = all.iter().filter(|one| selection.has(one)).map(|one| selection.text(one)).collect();
+            let items: Vec<_> =
+                all.iter().filter(|one| selection.has(one)).map(|one| selection.text(one)).collect();
             let (version, items) = (self.store.journal.len(), items.join(","));
-            return response(Ok(format!(r#"{{"metadata":{{"resourceVersion":"{version}"}},"items":[{items}]}}"#)));
+            return response(Ok(format!(
+                r#"{{"metadata":{{"resourceVersion":"{version}"}},"items":[{items}]}}"#
+            )));
         }
         if resource == "events" {
             return response(Ok(String::from_utf8_lossy(body).into_owned()));
@@ -150,7 +169,8 @@ impl State {
         let manager = selection.query.get("fieldManager").map_or("", String::as_str);
         self.store.dry_run = selection.query.contains_key("dryRun");
         let body = serde_json::from_slice(body).unwrap_or_default();
-        let outcome = self.handle(&parts.method, [resource, name, below], (manager, header("content-type")), body);
+        let outcome =
+            self.handle(&parts.method, [resource, name, below], (manager, header("content-type")), body);
         self.store.dry_run = false;
         response(outcome.map(|object| selection.text(&object)))
     }
@@ -163,8 +183,9 @@ impl State {
             ("GET", _) => found(store),
             ("POST", _) => store.write(Actor::Agent, &key, Write::Create(manager), &body),
             ("DELETE", _) => {
-                let uid = &body["preconditions"]["uid"];
-                if !uid.is_null() && *uid != found(store)?["metadata"]["uid"] {
+                let (now, mut expected) =
+                    (found(store)?, body["preconditions"].as_object().into_iter().flatten());
+                if expected.any(|(field, value)| !value.is_null() && *value != now["metadata"][field]) {
                     return Err(CONFLICT);
                 }
                 store.delete(Actor::Agent, &key, body["propagationPolicy"].as_str().unwrap_or_default())
@@ -175,9 +196,12 @@ impl State {
                 store.write(Actor::Agent, &key, Write::Merge, &json!({"spec": {"containers": containers}}))
             }
             (_, "status") => {
-                let version = body["metadata"]["resourceVersion"].take();
-                let version = if version.is_null() { found(store)?["metadata"]["resourceVersion"].clone() } else { version };
-                let body = json!({"metadata": {"resourceVersion": version}, "status": body["status"].take()});
+                found(store)?;
+                if let Some(time) = body["status"].get_mut("lastHeartbeatTime") {
+                    *time = json!(clock::rfc3339(store.clock.elapsed().as_secs()));
+                }
+                let metadata = json!({"resourceVersion": body["metadata"]["resourceVersion"]});
+                let body = json!({"metadata": metadata, "status": body["status"].take()});
                 store.write(Actor::Agent, &key, Write::Apply(&format!("{manager}/status")), &body)
             }
             _ if content.contains("apply") => store.write(Actor::Agent, &key, Write::Apply(manager), &body),
@@ -188,20 +212,28 @@ impl State {
 }
 
 impl Server {
-    pub(crate) fn new() -> Self {
-        let state = State { store: Store::new(), watches: Vec::new(), lagging: None, failing: 0, requests: Vec::new() };
+    pub(super) fn new() -> Self {
+        let state = State {
+            store: Store::new(),
+            watches: Vec::new(),
+            lagging: None,
+            failing: 0,
+            requests: Vec::new(),
+            reconciles: (0, 0),
+            spins: false,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
     /// Reads or changes the state; then the watches get their events.
-    pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.0.lock();
         let result = work(&mut state);
         state.send_events();
         result
     }
 
-    pub(crate) fn client(&self) -> Client {
+    pub(super) fn client(&self) -> Client {
         let server = self.clone();
         let serve = move |request| {
             let server = server.clone();
@@ -213,12 +245,12 @@ impl Server {
     async fn serve(&self, request: Request<kube::client::Body>) -> Response<Body> {
         let (parts, body) = request.into_parts();
         let body = body.collect_bytes().await.unwrap();
-        let (failing, webhook) = self.with(|state| (state.failing, state.store.webhook));
+        let (fails, webhook) = self.with(|state| (state.fails(), state.store.webhook));
         let sleep = |ms| tokio::time::sleep(Duration::from_millis(ms));
         let writes = [Method::POST, Method::PATCH].contains(&parts.method);
         let hangs = writes && webhook == Some((target(parts.uri.path())[0], Webhook::Hangs));
         sleep(if hangs { 10_000 } else { fastrand::u64(1..20) }).await;
-        let fault = (failing > 0 && fastrand::u32(..failing) == 0).then(|| fastrand::u8(..4));
+        let fault = fails.then(|| fastrand::u8(..4));
         let timeout = || response(Err(Refusal(504, "Timeout")));
         match fault {
             Some(0) => return timeout(),

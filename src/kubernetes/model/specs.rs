@@ -14,6 +14,18 @@ use super::store::NAMESPACE;
 /// The site of the agent.
 pub(super) const SITE: &str = "east";
 pub(super) const NAME: &str = "main";
+/// The Secret with a provided certificate.
+pub(super) const PROVIDED: &str = "provided";
+/// The resources that the agent applies.
+pub(super) const KINDS: [&str; 7] = [
+    "statefulsets",
+    "services",
+    "secrets",
+    "poddisruptionbudgets",
+    "endpointslices",
+    "networkpolicies",
+    "tlsroutes",
+];
 
 pub(super) fn federation() -> FederationKey {
     FederationKey { namespace: ObjectName::new(NAMESPACE).unwrap(), name: ObjectName::new(NAME).unwrap() }
@@ -26,7 +38,7 @@ pub(super) fn config(settings: &Value) -> SiteConfig {
         "zones": ["a", "b", "c"], "peerCIDRs": ["10.0.0.0/8", "fd00::/8"],
         "kubernetes": {
             "namespace": "quorate-system", "image": "quorate:1", "etcdImages": {"3.5": "etcd:3.5", "3.6": "etcd:3.6"},
-            "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}},
+            "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}}, "replaceStrandedAfter": "30s",
         },
     });
     fields::merge(&mut config["kubernetes"], settings, false);
@@ -40,7 +52,8 @@ pub(super) fn object(spec: &Value) -> Value {
 
 /// What another site publishes for its member.
 pub(super) fn endpoint(slot: &Slot, seq: u64, gateway: bool) -> MemberEndpoint {
-    let host = format!("10.{}.{}.{}", slot.site.as_str().len(), if gateway { 0 } else { slot.ordinal }, seq % 200);
+    let host =
+        format!("10.{}.{}.{}", slot.site.as_str().len(), if gateway { 0 } else { slot.ordinal }, seq % 200);
     let at = |port: u16| vec![SocketAddr::new(host.parse().unwrap(), if gateway { 8443 } else { port })];
     MemberEndpoint { slot: slot.clone(), seq, addresses: at(2380), clients: at(2379), gateway }
 }
@@ -48,7 +61,8 @@ pub(super) fn endpoint(slot: &Slot, seq: u64, gateway: bool) -> MemberEndpoint {
 /// A name, the settings of the site, and a spec.
 pub(super) fn all() -> [(&'static str, Value, Value); 10] {
     let three = |more: Value| {
-        let mut spec = json!({"members": 3, "clusters": [{"name": SITE}, {"name": "west"}, {"name": "north"}]});
+        let mut spec =
+            json!({"members": 3, "clusters": [{"name": SITE}, {"name": "west"}, {"name": "north"}]});
         fields::merge(&mut spec, &more, false);
         spec
     };
@@ -67,9 +81,17 @@ pub(super) fn all() -> [(&'static str, Value, Value); 10] {
         ("pod network", mode("PodNetwork"), plain()),
         ("gateway", json!({"exposure": {"mode": "Gateway", "gateway": {}}}), plain()),
         ("routes", json!({"exposure": {"mode": "Gateway", "gateway": {"parentRef": parent}}}), plain()),
-        ("node ports", json!({"exposure": {"mode": "NodePort"}, "nodes": true, "networkPolicy": true}), plain()),
+        (
+            "node ports",
+            json!({"exposure": {"mode": "NodePort"}, "nodes": true, "networkPolicy": true}),
+            plain(),
+        ),
         ("shared load balancer", mode("SharedLoadBalancer"), three(json!({"members": 5}))),
-        ("load balancers", json!({"exposure": {"mode": "LoadBalancerPerMember", "clients": "Local"}}), plain()),
+        (
+            "load balancers",
+            json!({"exposure": {"mode": "LoadBalancerPerMember", "clients": "Local"}}),
+            plain(),
+        ),
         ("external", json!({"exposure": {"mode": "External", "address": "etcd.east.test"}}), plain()),
         ("zones", json!({"backupEndpoints": true, "networkPolicy": true}), here),
         (

@@ -9,41 +9,43 @@ use serde_json::{Value, json};
 use super::fields;
 
 /// The namespace of everything in the model.
-pub(crate) const NAMESPACE: &str = "etcd";
+pub(super) const NAMESPACE: &str = "etcd";
 pub(super) const FOREGROUND: &str = "foregroundDeletion";
 pub(super) const ORPHAN: &str = "orphan";
 
 /// The plural of a kind, and a name.
-pub(crate) type Key = (String, String);
+pub(super) type Key = (String, String);
 
-pub(crate) fn key(resource: &str, name: &str) -> Key {
+pub(super) fn key(resource: &str, name: &str) -> Key {
     (resource.to_owned(), name.to_owned())
 }
 
 /// Who sends a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Actor {
+pub(super) enum Actor {
     Agent,
     Person,
     Collector,
+    /// An eviction that a budget has permitted.
+    Drain,
     /// Any other part of Kubernetes.
     Kubernetes,
 }
 
 /// One write.
 #[derive(Debug, Clone)]
-pub(crate) struct Change {
-    pub(crate) actor: Actor,
-    pub(crate) key: Key,
-    pub(crate) before: Option<Arc<Value>>,
+pub(super) struct Change {
+    pub(super) actor: Actor,
+    pub(super) key: Key,
+    pub(super) before: Option<Arc<Value>>,
     /// For a deletion, the last state with the version of the deletion.
-    pub(crate) after: Arc<Value>,
-    pub(crate) deleted: bool,
+    pub(super) after: Arc<Value>,
+    pub(super) deleted: bool,
 }
 
 /// An HTTP status, with the reason of Kubernetes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Refusal(pub(crate) u16, pub(crate) &'static str);
+pub(super) struct Refusal(pub(super) u16, pub(super) &'static str);
 
 pub(super) const NOT_FOUND: Refusal = Refusal(404, "NotFound");
 pub(super) const CONFLICT: Refusal = Refusal(409, "Conflict");
@@ -52,7 +54,7 @@ pub(super) type Outcome = Result<Arc<Value>, Refusal>;
 
 /// What a write does to an object.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Write<'a> {
+pub(super) enum Write<'a> {
     /// By this field manager.
     Create(&'a str),
     Apply(&'a str),
@@ -60,12 +62,10 @@ pub(crate) enum Write<'a> {
     JsonPatch,
 }
 
-/// What an admission webhook does to the writes of one resource.
+/// What an admission webhook does to the writes of the agent for one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Webhook {
+pub(super) enum Webhook {
     Refuses,
-    /// It adds a label, and pulls images through a mirror.
-    Mutates,
     /// It refuses after ten seconds.
     Hangs,
 }
@@ -77,27 +77,37 @@ struct Stored {
     managers: BTreeMap<(String, &'static str), (Value, u64)>,
 }
 
-pub(crate) struct Store {
+pub(super) struct Store {
     pub(super) clock: Clock,
     objects: BTreeMap<Key, Stored>,
     /// The change at index n has the version n + 1.
-    pub(crate) journal: Vec<Change>,
-    pub(crate) webhook: Option<(&'static str, Webhook)>,
+    pub(super) journal: Vec<Change>,
+    pub(super) webhook: Option<(&'static str, Webhook)>,
+    /// A webhook adds a label to everything, and pulls images through a mirror.
+    pub(super) mutates: bool,
     /// The namespace is being deleted.
-    pub(crate) terminating: bool,
+    pub(super) terminating: bool,
     /// Requests change nothing.
     pub(super) dry_run: bool,
 }
 
-pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-pub(crate) fn is_deleting(object: &Value) -> bool {
+pub(super) fn is_namespaced(resource: &str) -> bool {
+    !["nodes", "persistentvolumes"].contains(&resource)
+}
+
+pub(super) fn name(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap()
+}
+
+pub(super) fn is_deleting(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
 }
 
-pub(crate) fn has_finalizer(object: &Value, name: &str) -> bool {
+pub(super) fn has_finalizer(object: &Value, name: &str) -> bool {
     items(&object["metadata"]["finalizers"]).any(|finalizer| finalizer == name)
 }
 
@@ -108,30 +118,36 @@ impl Store {
             objects: BTreeMap::new(),
             journal: Vec::new(),
             webhook: None,
+            mutates: false,
             terminating: false,
             dry_run: false,
         }
     }
 
-    pub(crate) fn get(&self, key: &Key) -> Option<Arc<Value>> {
+    pub(super) fn get(&self, key: &Key) -> Option<Arc<Value>> {
         self.objects.get(key).map(|stored| Arc::clone(&stored.object))
     }
 
-    pub(crate) fn all(&self) -> Vec<(Key, Arc<Value>)> {
+    pub(super) fn all(&self) -> Vec<(Key, Arc<Value>)> {
         self.objects.iter().map(|(key, stored)| (key.clone(), Arc::clone(&stored.object))).collect()
     }
 
-    pub(crate) fn list(&self, resource: &str) -> Vec<Arc<Value>> {
+    pub(super) fn list(&self, resource: &str) -> Vec<Arc<Value>> {
         let all = self.objects.range(key(resource, "")..).take_while(|((of, _), _)| of == resource);
         all.map(|(_, stored)| Arc::clone(&stored.object)).collect()
     }
 
+    /// Creates an object, unless it exists or the namespace refuses it.
+    pub(super) fn create(&mut self, actor: Actor, key: &Key, object: &Value) -> bool {
+        self.write(actor, key, Write::Create("other"), object).is_ok()
+    }
+
     /// A merge patch of an object that may be missing.
-    pub(crate) fn merge(&mut self, actor: Actor, key: &Key, patch: &Value) -> bool {
+    pub(super) fn merge(&mut self, actor: Actor, key: &Key, patch: &Value) -> bool {
         self.write(actor, key, Write::Merge, patch).is_ok()
     }
 
-    pub(crate) fn write(&mut self, actor: Actor, key: &Key, how: Write<'_>, body: &Value) -> Outcome {
+    pub(super) fn write(&mut self, actor: Actor, key: &Key, how: Write<'_>, body: &Value) -> Outcome {
         let before = self.objects.get(key).cloned();
         match (&before, how) {
             (Some(_), Write::Create(_)) => return Err(Refusal(409, "AlreadyExists")),
@@ -139,14 +155,16 @@ impl Store {
             (None, _) if !body["metadata"]["uid"].is_null() || body.get("metadata").is_none() => {
                 return Err(CONFLICT);
             }
-            (None, _) if self.terminating => return Err(Refusal(403, "NamespaceTerminating")),
+            (None, _) if self.terminating && is_namespaced(&key.0) => {
+                return Err(Refusal(403, "NamespaceTerminating"));
+            }
             _ => {}
         }
         let Stored { object: old, mut managers } = before.clone().unwrap_or_default();
-        for (field, refusal) in [("resourceVersion", CONFLICT), ("uid", CONFLICT)] {
+        for field in ["resourceVersion", "uid"] {
             let sent = &body["metadata"][field];
             if !sent.is_null() && *sent != old["metadata"][field] {
-                return Err(refusal);
+                return Err(CONFLICT);
             }
         }
         let mut object = Value::clone(&old);
@@ -177,16 +195,21 @@ impl Store {
     }
 
     /// Admission, validation and defaults.
-    fn admit(&self, actor: Actor, (resource, name): &Key, old: &Value, new: &mut Value) -> Result<(), Refusal> {
-        match self.webhook.filter(|(of, _)| of == resource && actor != Actor::Collector) {
-            Some((_, Webhook::Refuses | Webhook::Hangs)) => return Err(Refusal(400, "BadRequest")),
-            Some((_, Webhook::Mutates)) => {
-                new["metadata"]["labels"]["webhook.test/seen"] = json!("true");
-                if let Some(Value::String(image)) = new.pointer_mut("/spec/template/spec/containers/0/image") {
-                    *image = format!("mirror.test/{}", image.trim_start_matches("mirror.test/"));
-                }
+    fn admit(
+        &self,
+        actor: Actor,
+        (resource, name): &Key,
+        old: &Value,
+        new: &mut Value,
+    ) -> Result<(), Refusal> {
+        if actor == Actor::Agent && self.webhook.is_some_and(|(of, _)| of == resource) {
+            return Err(Refusal(400, "BadRequest"));
+        }
+        if self.mutates && resource != "nodes" {
+            new["metadata"]["labels"]["webhook.test/seen"] = json!("true");
+            if let Some(Value::String(image)) = new.pointer_mut("/spec/template/spec/containers/0/image") {
+                *image = format!("mirror.test/{}", image.trim_start_matches("mirror.test/"));
             }
-            None => {}
         }
         let claims = "/spec/volumeClaimTemplates";
         let added = |finalizer: &Value| !items(&old["metadata"]["finalizers"]).any(|held| held == finalizer);
@@ -198,12 +221,15 @@ impl Store {
         let number = self.journal.len() + 1;
         if old.is_null() {
             let metadata = &mut new["metadata"];
-            (metadata["name"], metadata["namespace"]) = (json!(name), json!(NAMESPACE));
-            metadata["uid"] = json!(format!("uid-{number}"));
+            (metadata["name"], metadata["uid"]) = (json!(name), json!(format!("uid-{number}")));
+            if is_namespaced(resource) {
+                metadata["namespace"] = json!(NAMESPACE);
+            }
         }
         if resource == "services" {
             let address = format!("10.96.{}.{}", number / 250, number % 250 + 1);
-            new["spec"]["clusterIP"] = old.pointer("/spec/clusterIP").cloned().unwrap_or_else(|| json!(address));
+            new["spec"]["clusterIP"] =
+                old.pointer("/spec/clusterIP").cloned().unwrap_or_else(|| json!(address));
             if new["spec"]["type"] == "NodePort" {
                 for (at, port) in new["spec"]["ports"].as_array_mut().into_iter().flatten().enumerate() {
                     let before = old["spec"]["ports"][at]["nodePort"].as_u64();
@@ -254,10 +280,11 @@ impl Store {
     }
 
     /// `policy` is `Background`, `Foreground` or `Orphan`.
-    pub(crate) fn delete(&mut self, actor: Actor, key: &Key, policy: &str) -> Outcome {
+    pub(super) fn delete(&mut self, actor: Actor, key: &Key, policy: &str) -> Outcome {
         let before = self.objects.get(key).cloned().ok_or(NOT_FOUND)?;
         let mut object = Value::clone(&before.object);
-        let own = items(&object["metadata"]["finalizers"]).filter(|name| *name != FOREGROUND && *name != ORPHAN);
+        let own =
+            items(&object["metadata"]["finalizers"]).filter(|name| *name != FOREGROUND && *name != ORPHAN);
         let mut finalizers: Vec<Value> = own.cloned().collect();
         match policy {
             "Foreground" => finalizers.push(json!(FOREGROUND)),
@@ -273,7 +300,7 @@ impl Store {
         Ok(self.commit(actor, key, Some(before), object, managers))
     }
 
-    pub(crate) fn remove_finalizer(&mut self, actor: Actor, key: &Key, name: &str) {
+    pub(super) fn remove_finalizer(&mut self, actor: Actor, key: &Key, name: &str) {
         let Some(object) = self.get(key) else { return };
         let rest: Vec<_> = items(&object["metadata"]["finalizers"]).filter(|held| *held != name).collect();
         self.merge(actor, key, &json!({"metadata": {"finalizers": rest}}));

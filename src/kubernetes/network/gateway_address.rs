@@ -101,8 +101,10 @@ impl GatewayAddress {
         let pods = pods.map_err(|error| refusal(&error))?;
         self.mesh.set_proxies(pods.iter().filter_map(|pod| exposure::pod_address(Some(pod))).collect());
         let on_nodes = service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("NodePort"));
-        let entrance =
-            Entrance::of_service(&json!(service), &json!(on_nodes.then(|| self.cache.nodes.of(""))));
+        let entrance = Entrance::of_service(
+            &json!(service),
+            &json!(self.cache.nodes.named("", "").filter(|_| on_nodes)),
+        );
         entrance
             .filter(|_| pods.iter().any(exposure::is_ready))
             .ok_or_else(|| Fault::new(format!("Service {name} has no ready pod")))

@@ -9,16 +9,17 @@ use std::net::SocketAddr;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use quorate_core::federation::observed::MemberEndpoint;
+use quorate_core::id::FederationKey;
 
-use super::{Owner, port};
+use super::port;
 use crate::names;
 
 const PEER: &str = "peer";
 const CLIENT: &str = "client";
 
 /// The Service of a remote member.
-pub(crate) fn service(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Service {
-    let name = &owner.federation.name;
+pub(crate) fn service(of: &FederationKey, endpoint: &MemberEndpoint) -> Service {
+    let name = &of.name;
     let mut labels = names::slot_labels(name, &endpoint.slot);
     labels.insert(names::KIND.to_owned(), names::ALIAS.to_owned());
     let port = |(name, port): (&str, u16)| ServicePort {
@@ -36,7 +37,7 @@ pub(crate) fn service(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Service {
         ..ServiceSpec::default()
     };
     Service {
-        metadata: owner.metadata(endpoint.slot.name(name).to_string(), labels),
+        metadata: super::metadata(of, endpoint.slot.name(name).to_string(), labels),
         spec: Some(spec),
         ..Service::default()
     }
@@ -61,28 +62,26 @@ enum Purpose {
 ///
 /// No address is in two of them. Cilium keeps one backend for each address of a Service, with the port names of the
 /// slice that it has read last. So a gateway, which serves peers and clients at one address, gets one slice with both.
-pub(crate) fn slices(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
+pub(crate) fn slices(of: &FederationKey, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
     let for_peers = grouped(&endpoint.addresses).map(|group| {
         let both = group.iter().all(|address| endpoint.clients.contains(address));
-        slice(owner, endpoint, if both { Purpose::Both } else { Purpose::Peers }, &group)
+        slice(of, endpoint, if both { Purpose::Both } else { Purpose::Peers }, &group)
     });
     let others = endpoint.clients.iter().filter(|address| !endpoint.addresses.contains(address));
-    for_peers.chain(grouped(others).map(|group| slice(owner, endpoint, Purpose::Clients, &group))).collect()
+    for_peers.chain(grouped(others).map(|group| slice(of, endpoint, Purpose::Clients, &group))).collect()
 }
 
 /// The slices that make a remote member a fallback for local clients.
-pub(crate) fn fallback(owner: &Owner<'_>, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
-    grouped(&endpoint.clients).map(|group| slice(owner, endpoint, Purpose::Fallback, &group)).collect()
+pub(crate) fn fallback(of: &FederationKey, endpoint: &MemberEndpoint) -> Vec<EndpointSlice> {
+    grouped(&endpoint.clients).map(|group| slice(of, endpoint, Purpose::Fallback, &group)).collect()
 }
 
-/// Whether two slices have an address and a port number in common.
-pub(crate) fn overlap(one: &EndpointSlice, other: &EndpointSlice) -> bool {
-    let backends = |slice: &EndpointSlice| -> BTreeSet<(String, Option<i32>)> {
-        let ports = || slice.ports.iter().flatten().map(|port| port.port);
-        let addresses = slice.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
-        addresses.flat_map(|address| ports().map(|port| (address.clone(), port))).collect()
-    };
-    !backends(one).is_disjoint(&backends(other))
+/// The addresses in a slice, each with each of its port numbers.
+pub(crate) fn backends(slice: &EndpointSlice) -> Vec<SocketAddr> {
+    let ports = || slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok());
+    let addresses = slice.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
+    let addresses = addresses.filter_map(|address| address.parse().ok());
+    addresses.flat_map(|address| ports().map(move |port| SocketAddr::new(address, port))).collect()
 }
 
 /// The addresses with each IP family and port number. No group is empty.
@@ -95,7 +94,7 @@ fn grouped<'a>(addresses: impl IntoIterator<Item = &'a SocketAddr>) -> impl Iter
 }
 
 fn slice(
-    owner: &Owner<'_>,
+    of: &FederationKey,
     endpoint: &MemberEndpoint,
     purpose: Purpose,
     group: &[SocketAddr],
@@ -103,7 +102,7 @@ fn slice(
     let family = if group.iter().any(SocketAddr::is_ipv6) { "IPv6" } else { "IPv4" };
     let port = group.first().map_or(0, SocketAddr::port);
     let addresses: BTreeSet<String> = group.iter().map(|address| address.ip().to_string()).collect();
-    let name = &owner.federation.name;
+    let name = &of.name;
     let slot = endpoint.slot.name(name);
     let (service, kind, port_names, infix) = match purpose {
         Purpose::Peers => (slot.to_string(), names::ALIAS, &[PEER][..], ""),
@@ -115,7 +114,7 @@ fn slice(
     labels.insert(names::KIND.to_owned(), kind.to_owned());
     labels.insert("kubernetes.io/service-name".to_owned(), service);
     labels.insert("endpointslice.kubernetes.io/managed-by".to_owned(), names::QUORATE.to_owned());
-    let mut metadata = owner.metadata(format!("{slot}-{infix}{}-{port}", family.to_lowercase()), labels);
+    let mut metadata = super::metadata(of, format!("{slot}-{infix}{}-{port}", family.to_lowercase()), labels);
     metadata.annotations = Some(BTreeMap::from([(names::SEQ.to_owned(), endpoint.seq.to_string())]));
     let endpoint = |address| Endpoint {
         addresses: vec![address],

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_api::config::{ClientScope, Exposure, ExposureMode};
-use quorate_core::id::{ObjectName, Slot};
+use quorate_core::id::{FederationKey, ObjectName, Slot};
 
-use super::{Owner, port};
+use super::port;
 use crate::names;
 
 /// The first port for applications of other sites behind a shared address; the ports for peers start at 2380.
@@ -77,8 +77,8 @@ pub(crate) fn exposing(exposure: &Exposure, federation: &ObjectName, slot: &Slot
 }
 
 /// All Services that expose these slots.
-pub(crate) fn services(owner: &Owner<'_>, exposure: &Exposure, slots: &[Slot]) -> Vec<Service> {
-    let name = &owner.federation.name;
+pub(crate) fn services(of: &FederationKey, exposure: &Exposure, slots: &[Slot]) -> Vec<Service> {
+    let name = &of.name;
     let mut found: BTreeMap<String, Vec<&Slot>> = BTreeMap::new();
     for slot in slots {
         if let Some(service) = exposing(exposure, name, slot) {
@@ -88,13 +88,13 @@ pub(crate) fn services(owner: &Owner<'_>, exposure: &Exposure, slots: &[Slot]) -
     let fallback = exposure.mode == ExposureMode::Gateway
         && exposure.clients == ClientScope::Federation
         && !found.is_empty();
-    let members = found.into_iter().map(|(service, slots)| exposes(owner, exposure, service, &slots));
-    members.chain(fallback.then(|| remote_clients(owner))).collect()
+    let members = found.into_iter().map(|(service, slots)| exposes(of, exposure, service, &slots));
+    members.chain(fallback.then(|| remote_clients(of))).collect()
 }
 
 /// Where a gateway sends applications that ask for the client Service. Unlike that one it never leads to another site.
-fn remote_clients(owner: &Owner<'_>) -> Service {
-    let name = &owner.federation.name;
+fn remote_clients(of: &FederationKey) -> Service {
+    let name = &of.name;
     let mut labels = names::labels(name);
     labels.insert(names::KIND.to_owned(), names::EXPOSURE.to_owned());
     let port = ServicePort {
@@ -105,14 +105,14 @@ fn remote_clients(owner: &Owner<'_>) -> Service {
         ..ServicePort::default()
     };
     Service {
-        metadata: owner.metadata(names::clients(name) + names::GATEWAY_SUFFIX, labels),
+        metadata: super::metadata(of, names::clients(name) + names::GATEWAY_SUFFIX, labels),
         spec: Some(super::service::cluster_ip(super::service::serving(name), vec![port])),
         ..Service::default()
     }
 }
 
-fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Slot]) -> Service {
-    let name = &owner.federation.name;
+fn exposes(of: &FederationKey, exposure: &Exposure, service: String, slots: &[&Slot]) -> Service {
+    let name = &of.name;
     let shared = exposure.mode == ExposureMode::SharedLoadBalancer;
     let (kind, balanced) = match exposure.mode {
         ExposureMode::Gateway => ("ClusterIP", false),
@@ -152,7 +152,7 @@ fn exposes(owner: &Owner<'_>, exposure: &Exposure, service: String, slots: &[&Sl
             .map(|policy| format!("{policy:?}")),
         ..ServiceSpec::default()
     };
-    let mut metadata = owner.metadata(service, labels);
+    let mut metadata = super::metadata(of, service, labels);
     metadata.annotations = (!exposure.annotations.is_empty()).then(|| exposure.annotations.clone());
     Service { metadata, spec: Some(spec), ..Service::default() }
 }

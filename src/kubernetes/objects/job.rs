@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::{
 use kube::api::ObjectMeta;
 use quorate_api::config::Kubernetes;
 use quorate_api::workload::Resources;
-use quorate_core::id::{Digest, Slot};
+use quorate_core::id::{Digest, FederationKey, Slot};
 
-use super::{Owner, paths, set};
+use super::{paths, set};
 use crate::names;
 
 /// A check without a result ends after this time, and is created again.
@@ -21,7 +21,7 @@ const RESTORE_SECONDS: i64 = 7_200;
 /// How long its result stays: the agent polls every five seconds.
 const KEPT_SECONDS: i32 = 30;
 
-pub(crate) fn check(owner: &Owner<'_>, section: &Kubernetes, version: &str, image: &str) -> Job {
+pub(crate) fn check(of: &FederationKey, section: &Kubernetes, version: &str, image: &str) -> Job {
     // A node may have no room for a second member.
     let small =
         BTreeMap::from([("cpu", "200m"), ("memory", "256Mi")].map(|(k, v)| (k.to_owned(), v.to_owned())));
@@ -34,18 +34,18 @@ pub(crate) fn check(owner: &Owner<'_>, section: &Kubernetes, version: &str, imag
         backoff_limit: Some(2),
         ..JobSpec::default()
     };
-    job(owner, &section, ("check", &format!("{version} {image}")), set::pod_with(&section, container), spec)
+    job(of, &section, ("check", &format!("{version} {image}")), set::pod_with(&section, container), spec)
 }
 
 /// The pod of a slot once more, on the `node` that has its volume. `grant` is JSON.
 pub(crate) fn restore(
-    owner: &Owner<'_>,
+    of: &FederationKey,
     section: &Kubernetes,
     (slot, node): (&Slot, &str),
     image: &str,
     grant: &str,
 ) -> Job {
-    let (federation, mut section) = (&owner.federation.name, section.clone());
+    let (federation, mut section) = (&of.name, section.clone());
     if section.restore_resources != Resources::default() {
         section.resources = section.restore_resources.clone();
     }
@@ -67,18 +67,18 @@ pub(crate) fn restore(
         backoff_limit: Some(0),
         ..JobSpec::default()
     };
-    job(owner, &section, ("restore", grant), pod, spec)
+    job(of, &section, ("restore", grant), pod, spec)
 }
 
 /// The name of a Job depends on its kind and its input.
 fn job(
-    owner: &Owner<'_>,
+    of: &FederationKey,
     section: &Kubernetes,
     (kind, input): (&str, &str),
     mut pod: PodSpec,
     spec: JobSpec,
 ) -> Job {
-    let (federation, digest) = (&owner.federation.name, Digest::of(input.as_bytes()).to_string());
+    let (federation, digest) = (&of.name, Digest::of(input.as_bytes()).to_string());
     let name = format!("{federation}-{kind}-{}", digest.chars().rev().take(6).collect::<String>());
     pod.restart_policy = Some("Never".to_owned());
     if let Some(affinity) = &mut pod.affinity {
@@ -88,7 +88,7 @@ fn job(
     let (labels, annotations) = (section.pods.labels.clone(), section.pods.annotations.clone());
     let metadata = Some(ObjectMeta { labels, annotations, ..ObjectMeta::default() });
     Job {
-        metadata: owner.metadata(name, names::labels(federation)),
+        metadata: super::metadata(of, name, names::labels(federation)),
         spec: Some(JobSpec {
             ttl_seconds_after_finished: Some(KEPT_SECONDS),
             template: PodTemplateSpec { metadata, spec: Some(pod) },

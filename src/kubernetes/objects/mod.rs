@@ -3,6 +3,7 @@
 mod alias;
 mod budget;
 mod expose;
+mod id;
 mod job;
 pub(crate) mod paths;
 mod policy;
@@ -13,15 +14,15 @@ pub(crate) mod set;
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::ObjectMeta;
 use quorate_core::id::FederationKey;
 
 pub(crate) use alias::{
-    fallback as fallback_slices, overlap as slices_overlap, service as alias_service, slices as alias_slices,
+    backends, fallback as fallback_slices, service as alias_service, slices as alias_slices,
 };
 pub(crate) use budget::member as member_budget;
 pub(crate) use expose::{Port, exposing, services as exposing_services};
+pub(crate) use id::{Id, Kind};
 pub(crate) use job::{check as check_job, restore as restore_job};
 pub(crate) use policy::members as members_policy;
 pub(crate) use secret::{client as client_secret, member as member_secret};
@@ -29,26 +30,13 @@ pub use service::handed_over;
 pub(crate) use service::{clients, member as member_service};
 pub(crate) use set::{ETCD, has_other_supervisor, member as member_set};
 
-/// The federation that objects belong to.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Owner<'a> {
-    /// The federation.
-    pub(crate) federation: &'a FederationKey,
-    /// The reference to its `FederatedEtcd`, if that exists: objects are deleted with their owner.
-    pub(crate) reference: Option<&'a OwnerReference>,
-}
-
-impl Owner<'_> {
-    /// The metadata of an object that is deleted together with the `FederatedEtcd`.
-    pub(crate) fn metadata(&self, name: String, labels: BTreeMap<String, String>) -> ObjectMeta {
-        ObjectMeta {
-            name: Some(name),
-            namespace: Some(self.federation.namespace.to_string()),
-            labels: Some(labels),
-            owner_references: self.reference.map(|reference| vec![reference.clone()]),
-            ..ObjectMeta::default()
-        }
-    }
+/// The metadata of an object of a federation.
+///
+/// It has no owner, and the agent deletes it: a deletion of the `FederatedEtcd` in the foreground would take all
+/// dependents at once, whatever finalizer it has and whatever the other sites want.
+pub(crate) fn metadata(of: &FederationKey, name: String, labels: BTreeMap<String, String>) -> ObjectMeta {
+    let namespace = Some(of.namespace.to_string());
+    ObjectMeta { name: Some(name), namespace, labels: Some(labels), ..ObjectMeta::default() }
 }
 
 /// The ports of a member, the same in every pod.

@@ -8,8 +8,9 @@ use k8s_openapi::api::networking::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_api::config::{Kubernetes, MemberPorts};
+use quorate_core::id::FederationKey;
 
-use super::{Owner, Port, port, service};
+use super::{Port, port, service};
 use crate::names;
 
 fn selector<const N: usize>(labels: [(&str, &str); N]) -> LabelSelector {
@@ -32,8 +33,8 @@ fn rule(ports: &[u16], from: Vec<NetworkPolicyPeer>) -> NetworkPolicyIngressRule
 
 /// The policy permits peers and applications from the networks of other sites, the agent on every port, clients by
 /// their label in any namespace, and probes and metrics from anywhere.
-pub(crate) fn members(owner: &Owner<'_>, peers: &[String], section: &Kubernetes) -> NetworkPolicy {
-    let name = &owner.federation.name;
+pub(crate) fn members(of: &FederationKey, peers: &[String], section: &Kubernetes) -> NetworkPolicy {
+    let name = &of.name;
     let members = LabelSelector { match_labels: Some(service::members(name)), match_expressions: None };
     let pods = |selector| NetworkPolicyPeer { pod_selector: Some(selector), ..NetworkPolicyPeer::default() };
     let namespace =
@@ -60,7 +61,7 @@ pub(crate) fn members(owner: &Owner<'_>, peers: &[String], section: &Kubernetes)
         [clients].into_iter().chain(section.backup_endpoints.then_some(port::BACKUPS)).collect();
     let exposed: Vec<u16> = Port::of(&section.exposure).iter().map(|port| port.in_pod()).collect();
     NetworkPolicy {
-        metadata: owner.metadata(format!("{name}-members"), names::labels(name)),
+        metadata: super::metadata(of, names::policy(name), names::labels(name)),
         spec: Some(NetworkPolicySpec {
             pod_selector: Some(members),
             policy_types: Some(vec!["Ingress".to_owned()]),

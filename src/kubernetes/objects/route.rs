@@ -21,7 +21,7 @@ pub(crate) fn resource(exposure: &Exposure) -> Option<(ApiResource, &GatewayRef)
     Some((ApiResource::from_gvk(&kind), gateway.parent_ref.as_ref()?))
 }
 
-/// The route to an existing Service, which owns it. Each name contains the namespace, so that no federation can take
+/// The route to an existing Service with its uid, which owns it. Each name contains the namespace, so that no federation can take
 /// the connections of another one (rule I22).
 pub(crate) fn to(service: &Service, resource: &ApiResource, parent: &GatewayRef) -> Value {
     let name = service.name_any();

@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_api::config::Kubernetes;
 use quorate_api::workload::{ClientService, ServiceKind};
-use quorate_core::id::{ObjectName, Slot};
+use quorate_core::id::{FederationKey, ObjectName, Slot};
 use serde_json::{Value, json};
 
-use super::{Owner, port};
+use super::port;
 use crate::names;
 
 /// Both IP families: proxies ignore the slices of a family that their Service does not have.
@@ -38,11 +38,11 @@ pub(super) fn cluster_ip(selector: BTreeMap<String, String>, ports: Vec<ServiceP
 
 /// The Service of a local member: the host of its peer URL, and the address for the agent. It resolves before the pod
 /// is ready, since the peers of a joining member have to resolve it within 30 s (docs/design/networking.md).
-pub(crate) fn member(owner: &Owner<'_>, slot: &Slot) -> Service {
-    let name = &owner.federation.name;
+pub(crate) fn member(of: &FederationKey, slot: &Slot) -> Service {
+    let name = &of.name;
     let mut spec = cluster_ip(names::selector(name, slot), ports(port::MEMBER.named()));
     spec.publish_not_ready_addresses = Some(true);
-    let mut metadata = owner.metadata(slot.name(name).to_string(), names::slot_labels(name, slot));
+    let mut metadata = super::metadata(of, slot.name(name).to_string(), names::slot_labels(name, slot));
     metadata.annotations = Some(BTreeMap::from([(names::ZONE.to_owned(), slot.zone.to_string())]));
     Service { metadata, spec: Some(spec), ..Service::default() }
 }
@@ -60,8 +60,8 @@ pub(super) fn serving(federation: &ObjectName) -> BTreeMap<String, String> {
 }
 
 /// The client Service: all ready members here, and the port for backup requests if the site offers it.
-pub(crate) fn clients(owner: &Owner<'_>, section: &Kubernetes) -> Service {
-    let name = &owner.federation.name;
+pub(crate) fn clients(of: &FederationKey, section: &Kubernetes) -> Service {
+    let name = &of.name;
     let backups = section.backup_endpoints;
     // `names` and `tls` concern certificates only.
     let ClientService {
@@ -92,7 +92,7 @@ pub(crate) fn clients(owner: &Owner<'_>, section: &Kubernetes) -> Service {
         ..ServicePort::default()
     }));
     all.insert(names::COMPONENT.to_owned(), "client".to_owned());
-    let mut metadata = owner.metadata(names::clients(name), all);
+    let mut metadata = super::metadata(of, names::clients(name), all);
     metadata.annotations.clone_from(annotations);
     let mut spec = cluster_ip(serving(name), ports);
     spec.traffic_distribution.clone_from(traffic_distribution);

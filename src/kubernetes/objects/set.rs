@@ -17,13 +17,13 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ObjectMeta;
 use quorate_api::config::{Kubernetes, PullPolicy, Storage};
 use quorate_api::native::Native;
-use quorate_api::workload::Pods;
+use quorate_api::workload::{Pods, Resources};
 use quorate_core::federation::layout::default_zone;
-use quorate_core::id::{ObjectName, Slot};
+use quorate_core::id::{FederationKey, ObjectName, Slot};
 use quorate_core::restart::token::{BEGIN_MS, TOKEN_MS};
 
 use super::service::members;
-use super::{Owner, Port, paths, port};
+use super::{Port, paths, port};
 use crate::names;
 
 /// The container with etcd and its supervisor.
@@ -335,8 +335,8 @@ fn claim(section: &Kubernetes, own: BTreeMap<String, String>) -> PersistentVolum
 
 /// The StatefulSet of a slot, with this etcd image. A changed template alone restarts nothing (`OnDelete`): the agent
 /// deletes the pod when the federation can tolerate it.
-pub(crate) fn member(owner: &Owner<'_>, section: &Kubernetes, slot: &Slot, image: &str) -> StatefulSet {
-    let name = &owner.federation.name;
+pub(crate) fn member(of: &FederationKey, section: &Kubernetes, slot: &Slot, image: &str) -> StatefulSet {
+    let name = &of.name;
     let slot_name = slot.name(name);
     let labels = names::slot_labels(name, slot);
     // The labels that identify the pod take precedence.
@@ -353,7 +353,7 @@ pub(crate) fn member(owner: &Owner<'_>, section: &Kubernetes, slot: &Slot, image
         spec: Some(pod(section, name, slot, image)),
     };
     StatefulSet {
-        metadata: owner.metadata(slot_name.to_string(), labels.clone()),
+        metadata: super::metadata(of, slot_name.to_string(), labels.clone()),
         spec: Some(StatefulSetSpec {
             replicas: Some(1),
             service_name: Some(slot_name.to_string()),
@@ -373,6 +373,26 @@ pub(crate) fn member(owner: &Owner<'_>, section: &Kubernetes, slot: &Slot, image
     }
 }
 
+fn etcd_of(pod: Option<&PodSpec>) -> Option<&Container> {
+    pod?.containers.iter().find(|container| container.name == ETCD)
+}
+
+/// The etcd image that was requested in a template. Those of earlier versions have no annotation for it.
+pub(crate) fn image(template: &PodTemplateSpec) -> Option<String> {
+    let noted =
+        template.metadata.as_ref().and_then(|metadata| metadata.annotations.as_ref()?.get(names::IMAGE));
+    noted.or_else(|| etcd_of(template.spec.as_ref())?.image.as_ref()).cloned()
+}
+
+/// The resources of the container of etcd.
+pub(crate) fn resources_of(pod: Option<&PodSpec>) -> Resources {
+    let found = etcd_of(pod).and_then(|etcd| etcd.resources.clone()).unwrap_or_default();
+    let texts = |all: Option<BTreeMap<String, Quantity>>| {
+        all.into_iter().flatten().map(|(name, Quantity(text))| (name, text)).collect()
+    };
+    Resources { requests: texts(found.requests), limits: texts(found.limits) }
+}
+
 pub(crate) const STORAGE: &str = "storage";
 pub(crate) fn requested(claim: Option<&PersistentVolumeClaimSpec>) -> Option<&str> {
     let requests: &BTreeMap<String, Quantity> = claim?.resources.as_ref()?.requests.as_ref()?;
@@ -380,8 +400,8 @@ pub(crate) fn requested(claim: Option<&PersistentVolumeClaimSpec>) -> Option<&st
 }
 
 /// The claim template of a StatefulSet: the API server rejects an update that contains another one.
-pub(crate) fn made_with(set: &StatefulSet) -> Option<Storage> {
-    let template = set.spec.as_ref()?.volume_claim_templates.as_ref()?.first()?;
+pub(crate) fn made_with(set: &StatefulSetSpec) -> Option<Storage> {
+    let template = set.volume_claim_templates.as_ref()?.first()?;
     let claim = template.spec.as_ref();
     Some(Storage {
         class: claim?.storage_class_name.clone(),

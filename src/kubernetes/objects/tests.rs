@@ -38,15 +38,8 @@ kubernetes:
     config.kubernetes.unwrap()
 }
 
-fn owner() -> OwnerReference {
-    OwnerReference {
-        api_version: "quorate.dev/v1alpha1".to_owned(),
-        kind: "FederatedEtcd".to_owned(),
-        name: "main".to_owned(),
-        uid: "00000000-0000-0000-0000-000000000001".to_owned(),
-        controller: Some(true),
-        block_owner_deletion: Some(true),
-    }
+fn slices_overlap(one: &EndpointSlice, other: &EndpointSlice) -> bool {
+    backends(one).iter().any(|backend| backends(other).contains(backend))
 }
 
 fn text(object: &impl Serialize) -> String {
@@ -55,14 +48,13 @@ fn text(object: &impl Serialize) -> String {
 
 #[test]
 fn a_member_has_a_set_a_service_and_a_secret() {
-    let (federation, reference, section) = (federation(), owner(), section());
-    let owner = Owner { federation: &federation, reference: Some(&reference) };
+    let (federation, section) = (federation(), section());
     let slot = slot("east", 1, Some("east-b"));
-    insta::assert_snapshot!("set", text(&member_set(&owner, &section, &slot, "example.com/etcd:3.6")));
-    insta::assert_snapshot!("service", text(&member_service(&owner, &slot)));
-    insta::assert_snapshot!("clients", text(&clients(&owner, &section)));
+    insta::assert_snapshot!("set", text(&member_set(&federation, &section, &slot, "example.com/etcd:3.6")));
+    insta::assert_snapshot!("service", text(&member_service(&federation, &slot)));
+    insta::assert_snapshot!("clients", text(&clients(&federation, &section)));
     assert_eq!(
-        clients(&owner, &Kubernetes { backup_endpoints: false, ..section.clone() })
+        clients(&federation, &Kubernetes { backup_endpoints: false, ..section.clone() })
             .spec
             .unwrap()
             .ports
@@ -71,21 +63,20 @@ fn a_member_has_a_set_a_service_and_a_secret() {
         1,
         "backups are asked for only where that is offered"
     );
-    insta::assert_snapshot!("budget", text(&member_budget(&owner, &slot, false)));
-    let spared = member_budget(&owner, &slot, true).spec.unwrap();
+    insta::assert_snapshot!("budget", text(&member_budget(&federation, &slot, false)));
+    let spared = member_budget(&federation, &slot, true).spec.unwrap();
     assert_eq!(spared.min_available, Some(IntOrString::Int(0)));
     assert_eq!(spared.unhealthy_pod_eviction_policy.as_deref(), Some("AlwaysAllow"));
     let peers = ["10.99.0.0/16".to_owned()];
-    insta::assert_snapshot!("policy", text(&members_policy(&owner, &peers, &section)));
+    insta::assert_snapshot!("policy", text(&members_policy(&federation, &peers, &section)));
     let files = BTreeMap::from([("member.json".to_owned(), ByteString(b"{}".to_vec()))]);
-    insta::assert_snapshot!("secret", text(&member_secret(&owner, &slot, files)));
+    insta::assert_snapshot!("secret", text(&member_secret(&federation, &slot, files)));
 }
 
 #[test]
 fn a_slot_of_the_only_zone_may_run_anywhere() {
     let (federation, section) = (federation(), section());
-    let owner = Owner { federation: &federation, reference: None };
-    let set = member_set(&owner, &section, &slot("east", 0, None), "example.com/etcd:3.6");
+    let set = member_set(&federation, &section, &slot("east", 0, None), "example.com/etcd:3.6");
     let pod = set.spec.unwrap().template.spec.unwrap();
     assert_eq!(pod.affinity, None);
     assert_eq!(set.metadata.owner_references, None);
@@ -116,17 +107,15 @@ const OWN: &str = r#"{
 #[test]
 fn a_federation_has_its_own_sizes_and_places() {
     let (federation, section) = (federation(), section());
-    let owner = Owner { federation: &federation, reference: None };
     let own = section.with(&serde_json::from_str(OWN).unwrap());
     let slot = slot("east", 1, Some("east-b"));
-    insta::assert_snapshot!("own_set", text(&member_set(&owner, &own, &slot, "example.com/etcd:3.6")));
-    insta::assert_snapshot!("own_clients", text(&clients(&owner, &own)));
+    insta::assert_snapshot!("own_set", text(&member_set(&federation, &own, &slot, "example.com/etcd:3.6")));
+    insta::assert_snapshot!("own_clients", text(&clients(&federation, &own)));
 }
 
 fn set_of(section: &Kubernetes) -> k8s_openapi::api::apps::v1::StatefulSet {
     let federation = federation();
-    let owner = Owner { federation: &federation, reference: None };
-    member_set(&owner, section, &slot("east", 0, None), "example.com/etcd:3.6")
+    member_set(&federation, section, &slot("east", 0, None), "example.com/etcd:3.6")
 }
 
 #[test]
@@ -157,7 +146,7 @@ fn only_a_new_set_gets_the_settings_of_claims() {
     assert_eq!(claim.metadata.annotations.unwrap()["backup"], "no");
     assert_eq!(claim.spec.unwrap().volume_attributes_class_name.as_deref(), Some("gold"));
     for (running, wanted) in [(set_of(&own), section()), (set_of(&section()), own)] {
-        let storage = super::set::made_with(&running).unwrap();
+        let storage = super::set::made_with(running.spec.as_ref().unwrap()).unwrap();
         assert_eq!(set_of(&Kubernetes { storage, ..wanted }), running);
     }
 }
@@ -165,14 +154,13 @@ fn only_a_new_set_gets_the_settings_of_claims() {
 #[test]
 fn exposing_services_get_the_settings_that_their_type_permits() {
     let (federation, mut exposure) = (federation(), section().exposure);
-    let owner = Owner { federation: &federation, reference: None };
     exposure.labels.insert("team".to_owned(), "platform".to_owned());
     exposure.labels.insert("quorate.dev/federation".to_owned(), "other".to_owned());
     exposure.load_balancer_source_ranges.push("192.0.2.0/24".to_owned());
     exposure.external_traffic_policy = Some(TrafficPolicy::Cluster);
     for (mode, limited) in [(ExposureMode::LoadBalancerPerMember, true), (ExposureMode::NodePort, false)] {
         exposure.mode = mode;
-        let service = exposing_services(&owner, &exposure, &[slot("east", 0, None)]).remove(0);
+        let service = exposing_services(&federation, &exposure, &[slot("east", 0, None)]).remove(0);
         let (labels, spec) = (service.metadata.labels.unwrap(), service.spec.unwrap());
         assert_eq!(labels["team"], "platform");
         assert_eq!(labels["quorate.dev/federation"], "main");
@@ -184,7 +172,6 @@ fn exposing_services_get_the_settings_that_their_type_permits() {
 #[test]
 fn each_way_of_exposure_has_its_services() {
     let (federation, mut section) = (federation(), section());
-    let owner = Owner { federation: &federation, reference: None };
     let slots = [slot("east", 0, None), slot("east", 1, None)];
     let modes = [
         ExposureMode::PodNetwork,
@@ -195,7 +182,7 @@ fn each_way_of_exposure_has_its_services() {
     ];
     let all = modes.map(|mode| {
         section.exposure.mode = mode;
-        let services = exposing_services(&owner, &section.exposure, &slots);
+        let services = exposing_services(&federation, &section.exposure, &slots);
         for slot in &slots {
             let service = exposing(&section.exposure, &federation.name, slot);
             let named = |service: &String| services.iter().any(|s| s.metadata.name.as_ref() == Some(service));
@@ -209,24 +196,22 @@ fn each_way_of_exposure_has_its_services() {
 #[test]
 fn a_remote_member_has_a_name_and_a_slice_for_each_port_and_family() {
     let federation = federation();
-    let owner = Owner { federation: &federation, reference: None };
     let addresses = ["10.99.0.21:30001", "10.99.0.22:30001", "192.0.2.1:2380", "[2001:db8::1]:2380"];
     let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
     let clients = vec!["10.99.0.21:30002".parse().unwrap()];
     let endpoint = MemberEndpoint { gateway: false, slot: slot("west", 0, None), seq: 3, addresses, clients };
-    insta::assert_snapshot!("alias", text(&alias_service(&owner, &endpoint)));
-    insta::assert_snapshot!("slices", text(&alias_slices(&owner, &endpoint)));
-    insta::assert_snapshot!("fallback", text(&fallback_slices(&owner, &endpoint)));
+    insta::assert_snapshot!("alias", text(&alias_service(&federation, &endpoint)));
+    insta::assert_snapshot!("slices", text(&alias_slices(&federation, &endpoint)));
+    insta::assert_snapshot!("fallback", text(&fallback_slices(&federation, &endpoint)));
 }
 
 #[test]
 fn no_address_of_a_remote_member_is_in_two_slices() {
     let federation = federation();
-    let owner = Owner { federation: &federation, reference: None };
     let parse = |all: &[&str]| all.iter().map(|address| address.parse().unwrap()).collect();
     let slices = |peers, clients| {
         let (slot, addresses, clients) = (slot("west", 0, None), parse(peers), parse(clients));
-        alias_slices(&owner, &MemberEndpoint { gateway: true, slot, seq: 3, addresses, clients })
+        alias_slices(&federation, &MemberEndpoint { gateway: true, slot, seq: 3, addresses, clients })
     };
     let ports = |slices: &[EndpointSlice]| -> Vec<Vec<String>> {
         let names =
@@ -250,10 +235,10 @@ fn no_address_of_a_remote_member_is_in_two_slices() {
 
 #[test]
 fn a_restore_has_the_volume_of_its_member_and_limits_of_its_own() {
-    let (federation, reference, mut section) = (federation(), owner(), section());
-    let owner = Owner { federation: &federation, reference: Some(&reference) };
+    let (federation, mut section) = (federation(), section());
     section.restore_resources.limits.insert("memory".to_owned(), "3Gi".to_owned());
-    let job = restore_job(&owner, &section, (&slot("east", 1, None), "node-a"), "example.com/etcd:3.6", "{}");
+    let job =
+        restore_job(&federation, &section, (&slot("east", 1, None), "node-a"), "example.com/etcd:3.6", "{}");
     let template = serde_json::to_value(job.spec.unwrap().template).unwrap();
     let (pod, container) = (&template["spec"], &template["spec"]["containers"][0]);
     assert_eq!(container["resources"], serde_json::json!({"limits": {"memory": "3Gi"}}));

@@ -8,7 +8,6 @@ use quorate_core::id::{ObjectName, Uid};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::watch::healing::Healing;
 
 /// An API server that implements Secrets, as far as records need it.
 #[derive(Clone, Default)]
@@ -107,7 +106,7 @@ impl Server {
         );
         let (record_watch, shutdown) = (RecordWatch::default(), Shutdown::new());
         self.lock().watches.push(record_watch.clone());
-        let member_objects = MemberObjects::new(client.clone(), Healing::new());
+        let member_objects = MemberObjects { client: client.clone() };
         (SecretRecords::new(&client, member_objects, record_watch, &key(), shutdown.clone()), shutdown)
     }
 

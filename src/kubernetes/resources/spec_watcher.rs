@@ -1,169 +1,106 @@
-//! Watches and parses the `FederatedEtcd`s, and keeps each with a finalizer until its etcd may be deleted.
+//! Passes the spec of each `FederatedEtcd` to its controller, and starts the task that writes its status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::StreamExt as _;
-use kube::api::{Api, DynamicObject};
-use kube::core::Status;
-use kube::runtime::watcher;
-use kube::{Client, ResourceExt as _};
-use quorate_agent::manifests::misfit;
+use futures::channel::mpsc;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use kube::api::Api;
 use quorate_agent::registry::Registry;
-use quorate_api::config::Kubernetes;
-use quorate_api::crd;
-use quorate_api::manifest::{self, Manifest};
-use quorate_core::id::{FederationKey, ObjectName, SiteName, ZoneName};
+use quorate_api::manifest::Manifest;
+use quorate_core::controller::Published;
+use quorate_core::id::FederationKey;
 use quorate_core::reason::{Code, Reason};
-use quorate_link::causes::chain;
-use quorate_link::repeats::Failing;
 use quorate_link::shutdown::Shutdown;
-use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 
 use super::events::Events;
-use super::status::{Observed, Request, StatusWriter, finalizer};
-use crate::client::{dynamic_apis, resource};
-use crate::members::{MemberObjects, orphans};
-use crate::names;
-use crate::watch::cache::ClusterCache;
-use crate::watch::index::PAGE;
-use crate::watch::{Namespaces, events_of};
+use super::status::{Observed, Request, StatusWriter};
+use crate::client::resource;
+use crate::declared::Declared;
+use crate::reconcile::Context;
+use crate::watch::Namespaces;
+use crate::watch::objects::News;
 
-/// Number of attempts to write the finalizer, and the delay between them.
-const TRIES: usize = 5;
-const RECONCILE_RETRY: Duration = Duration::from_secs(1);
-/// The delay between attempts to orphan the objects of members.
-const ORPHAN_RETRY: Duration = Duration::from_secs(5);
+/// The states that the task of a federation publishes, until it ends.
+pub(crate) type Updates = watch::Receiver<Arc<Published>>;
 
-/// Passes the spec of each `FederatedEtcd` to the registry, and starts the task that writes its status.
+/// What a `FederatedEtcd` asks of its controller.
+pub(crate) enum Order {
+    Spec(Arc<Manifest>),
+    Deletion,
+    /// It is gone without its members, which keep running.
+    Release,
+    Reconcile,
+}
+
+/// The controllers of the site: the [`Registry`], or those of a model.
+pub(crate) trait Controllers: Send + Sync {
+    /// Only a spec starts a task.
+    fn send<'a>(&'a self, key: &'a FederationKey, order: Order) -> BoxFuture<'a, ()>;
+    /// Starts the task if necessary.
+    fn open<'a>(&'a self, key: &'a FederationKey) -> BoxFuture<'a, Updates>;
+    /// The task that runs after one has ended.
+    fn next<'a>(&'a self, key: &'a FederationKey) -> BoxFuture<'a, Option<Updates>>;
+    fn state(&self, key: &FederationKey) -> Option<Arc<Published>>;
+    /// Takes the problems of all objects, and whether a list of them is complete.
+    fn report(&self, problems: Vec<String>, listed: bool);
+}
+
+impl Controllers for Registry {
+    fn send<'a>(&'a self, key: &'a FederationKey, order: Order) -> BoxFuture<'a, ()> {
+        match order {
+            Order::Spec(manifest) => self.manifest(manifest).boxed(),
+            Order::Deletion => self.deleted(key).boxed(),
+            Order::Release => self.undeclared(key).boxed(),
+            Order::Reconcile => self.reconcile(key).boxed(),
+        }
+    }
+
+    fn open<'a>(&'a self, key: &'a FederationKey) -> BoxFuture<'a, Updates> {
+        self.federation(key).map(|task| task.watch()).boxed()
+    }
+
+    fn next<'a>(&'a self, key: &'a FederationKey) -> BoxFuture<'a, Option<Updates>> {
+        self.successor(key).map(|task| task.map(|task| task.watch())).boxed()
+    }
+
+    fn state(&self, key: &FederationKey) -> Option<Arc<Published>> {
+        self.published(key)
+    }
+
+    fn report(&self, problems: Vec<String>, listed: bool) {
+        self.set_problems(problems);
+        if listed {
+            self.done("manifests are read");
+        }
+    }
+}
+
+/// Follows the `FederatedEtcd`s of the site.
 pub(crate) struct SpecWatcher {
-    /// Only for the watch and the finalizers. Objects are handled one after the other, so if each waited behind the
-    /// requests of all federations, specs and statuses would be minutes behind.
-    client: Client,
-    member_objects: MemberObjects,
-    cache: ClusterCache,
-    registry: Arc<Registry>,
-    here: (SiteName, Vec<ZoneName>),
-    /// Whether NetworkPolicies are enabled for members.
-    policies: bool,
+    context: Arc<Context>,
+    controllers: Arc<dyn Controllers>,
     shutdown: Shutdown,
-    pub(crate) events: Events,
-    /// The last state of each object, and the federations whose status is written.
+    events: Events,
     known: Arc<Mutex<Watched>>,
 }
 
-type Objects = BTreeMap<FederationKey, DynamicObject>;
-
 #[derive(Default)]
 struct Watched {
-    manifests: BTreeMap<FederationKey, Arc<Manifest>>,
-    problems: BTreeMap<FederationKey, (String, Observed)>,
+    /// The last state of each object.
+    declared: BTreeMap<FederationKey, Arc<Declared>>,
+    problems: BTreeMap<FederationKey, String>,
+    /// The federations whose status is written.
     reporting: BTreeMap<FederationKey, watch::Sender<Observed>>,
-    /// The last value of the annotation that requests a full reconcile.
-    asked: BTreeMap<FederationKey, Option<String>>,
     listed: Namespaces,
 }
 
-/// The objects of a watch, and whether each may be deleted without its members. A new list reports no deletions:
-/// objects missing from it were deleted while the watch was interrupted.
-#[derive(Default)]
-struct Listed {
-    there: BTreeMap<FederationKey, bool>,
-    /// The objects that the new list has not contained yet.
-    pub(crate) before: BTreeMap<FederationKey, bool>,
-}
-
-impl Listed {
-    /// An interrupted list is read again from the beginning.
-    fn begins(&mut self) {
-        self.before.append(&mut self.there);
-    }
-
-    pub(crate) fn names(&mut self, object: &DynamicObject) {
-        if let Some(key) = key(object) {
-            self.before.remove(&key);
-            self.there.insert(key, orphans(object));
-        }
-    }
-}
-
-/// What an object requests.
-enum Declaration {
-    /// A valid manifest.
-    Present(Box<Manifest>),
-    /// Its deletion.
-    Go {
-        /// Without its members, which keep running.
-        orphan: bool,
-    },
-    /// An invalid object, with its problems.
-    Wrong(String),
-}
-
-/// Parses the object like a file: with the same fields, the same checks and the same messages.
-fn declaration(object: &DynamicObject) -> Declaration {
-    if object.metadata.deletion_timestamp.is_some() {
-        return Declaration::Go { orphan: orphans(object) };
-    }
-    let text = json!({
-        "apiVersion": crd::API_VERSION,
-        "kind": crd::KIND,
-        "metadata": {
-            "namespace": object.namespace(), "name": object.name_any(),
-            "annotations": {manifest::PAUSE: object.annotations().get(manifest::PAUSE)},
-        },
-        "spec": object.data.get("spec").cloned().unwrap_or(Value::Null),
-    });
-    match manifest::parse(&text.to_string()).map(|mut manifests| manifests.pop()) {
-        Ok(Some(manifest)) => Declaration::Present(Box::new(manifest)),
-        Ok(None) => Declaration::Wrong("nothing in it".to_owned()),
-        Err(error) => {
-            let problems =
-                error.problems.iter().map(|problem| format!("{}: {}", problem.path, problem.message));
-            Declaration::Wrong(problems.collect::<Vec<_>>().join("; "))
-        }
-    }
-}
-
-fn observed(object: &DynamicObject, request: Request) -> Observed {
-    Observed { uid: object.uid(), generation: object.metadata.generation, request }
-}
-
-pub(crate) fn key(object: &DynamicObject) -> Option<FederationKey> {
-    let namespace = ObjectName::new(&object.namespace()?).ok()?;
-    Some(FederationKey { namespace, name: ObjectName::new(&object.name_any()).ok()? })
-}
-
 impl SpecWatcher {
-    pub(crate) fn new(
-        client: Client,
-        member_objects: MemberObjects,
-        cache: ClusterCache,
-        registry: Arc<Registry>,
-        here: (SiteName, Vec<ZoneName>),
-        policies: bool,
-        shutdown: Shutdown,
-    ) -> Self {
-        let events = Events::new(member_objects.client.clone());
-        Self {
-            client,
-            member_objects,
-            cache,
-            registry,
-            here,
-            policies,
-            shutdown,
-            events,
-            known: Arc::default(),
-        }
-    }
-
-    /// Watches the namespaces of the configuration until dropped.
-    pub(crate) async fn watch(&self, section: &Kubernetes) {
-        let apis = dynamic_apis(&self.client, section, &resource());
-        futures::future::join_all(apis.into_iter().map(|api| self.follow(api))).await;
+    pub(crate) fn new(context: Arc<Context>, controllers: Arc<dyn Controllers>, shutdown: Shutdown) -> Self {
+        let events = Events::new(context.api.client.clone());
+        Self { context, controllers, shutdown, events, known: Arc::default() }
     }
 
     /// Whether each valid object of the first list of a namespace has its task.
@@ -171,258 +108,137 @@ impl SpecWatcher {
         self.known.lock().await.listed.contains(namespace)
     }
 
-    async fn follow(&self, api: Api<DynamicObject>) {
-        let config = watcher::Config::default().page_size(PAGE);
-        let (mut events, mut listed) =
-            (events_of(api.clone(), config, "changes of specs are not seen"), Listed::default());
-        // Retried in this loop, so that an attempt never overtakes a newer state of its object.
-        let mut failed_orphans = Objects::new();
-        let mut retry = tokio::time::interval(ORPHAN_RETRY);
-        loop {
-            let event = tokio::select! {
-                event = events.next() => event,
-                _ = retry.tick(), if !failed_orphans.is_empty() => {
-                    for (key, object) in std::mem::take(&mut failed_orphans) {
-                        self.orphan(key, &object, &mut failed_orphans).await;
-                    }
-                    retry.reset();
-                    continue;
-                }
-            };
-            let Some(event) = event else { return };
-            match event {
-                watcher::Event::Apply(object) | watcher::Event::InitApply(object) => {
-                    listed.names(&object);
-                    self.on_apply(&object, &mut failed_orphans).await;
-                }
-                watcher::Event::Delete(object) => {
-                    let Some(key) = key(&object) else { continue };
-                    listed.there.remove(&key);
-                    failed_orphans.remove(&key);
-                    self.on_delete(&key, orphans(&object)).await;
-                }
-                watcher::Event::Init => {
-                    failed_orphans.clear();
-                    listed.begins();
-                }
-                watcher::Event::InitDone => {
-                    for (key, orphan) in std::mem::take(&mut listed.before) {
-                        self.on_delete(&key, orphan).await;
-                    }
-                    self.known.lock().await.listed.insert(api.namespace());
-                    self.registry.done("manifests are read");
+    /// Runs until dropped.
+    pub(crate) async fn run(&self, mut news: mpsc::UnboundedReceiver<News>) {
+        while let Some(next) = news.next().await {
+            match next {
+                News::Applied(key, declared) => self.on_apply(&key, declared).await,
+                News::Deleted(key, last) => self.on_delete(&key, &last).await,
+                News::Listed(namespace) => {
+                    let mut known = self.known.lock().await;
+                    known.listed.insert(namespace.as_deref());
+                    self.report_problems(&known, true);
                 }
             }
         }
     }
 
-    async fn on_apply(&self, object: &DynamicObject, failed_orphans: &mut Objects) {
-        let Some(key) = key(object) else { return };
-        failed_orphans.remove(&key);
-        let asked = object.annotations().get(names::RECONCILE).cloned();
-        let before = self.known.lock().await.asked.insert(key.clone(), asked.clone());
+    async fn on_apply(&self, key: &FederationKey, now: Arc<Declared>) {
+        let before = self.known.lock().await.declared.insert(key.clone(), Arc::clone(&now));
+        let before = before.filter(|before| before.uid == now.uid);
         // A new object is reconciled anyway.
-        if asked.is_some() && before.is_some_and(|before| before != asked) {
-            tracing::info!(federation = %key, asked, "full reconcile requested");
-            self.registry.reconcile(&key).await;
+        if now.reconcile.is_some() && before.as_ref().is_some_and(|before| before.reconcile != now.reconcile)
+        {
+            tracing::info!(federation = %key, asked = now.reconcile, "full reconcile requested");
+            self.context.cache.objects.distrust(key);
+            self.controllers.send(key, Order::Reconcile).await;
         }
-        match declaration(object) {
-            Declaration::Present(manifest) => match misfit(&self.here, &manifest) {
-                None => self.apply_declaration(object, &key, *manifest).await,
-                Some(problem) => self.reject(object, &key, problem).await,
-            },
-            Declaration::Wrong(problem) => self.reject(object, &key, problem).await,
-            Declaration::Go { orphan: true } => {
-                tracing::warn!(federation = %key, "deleting the FederatedEtcd without its members, as annotated");
-                self.orphan(key, object, failed_orphans).await;
-            }
-            Declaration::Go { orphan: false } => {
-                self.report(&key, observed(object, Request::Deletion)).await;
-                self.registry.deleted(&key).await;
-                let gone = self.registry.published(&key).is_none_or(|published| published.gone);
-                if gone {
-                    self.hold(object, false).await;
+        let observed = |request| Observed { uid: now.uid.clone(), generation: now.generation, request };
+        self.set_problem(key, now.manifest.as_ref().err().filter(|_| !now.deleting)).await;
+        match &now.manifest {
+            _ if now.deleting && now.orphan => {
+                if now.finalizer.is_some() {
+                    tracing::warn!(federation = %key, "deleting the FederatedEtcd without its members, as annotated");
+                    self.report(key, observed(Request::Release)).await;
                 }
             }
-        }
-    }
-
-    /// Lets the object go without its members. If that fails, both stay, and the object is added to `failed`.
-    async fn orphan(&self, key: FederationKey, object: &DynamicObject, failed: &mut Objects) {
-        let Err(error) = self.member_objects.disown(&key, self.policies).await else {
-            return self.hold(object, false).await;
-        };
-        let reason = Reason::new(Code::OrphanFailed).site(&self.here.0).detail(error.to_string());
-        let problem = format!("cannot release its members: {error}");
-        self.fail(&key, observed(object, Request::FailedOrphan(Box::new(reason))), problem).await;
-        failed.insert(key, object.clone());
-    }
-
-    async fn apply_declaration(&self, object: &DynamicObject, key: &FederationKey, manifest: Manifest) {
-        let (observed, manifest) = (observed(object, Request::Spec(manifest.digest)), Arc::new(manifest));
-        let reconciles = {
-            let mut known = self.known.lock().await;
-            // It may have been rejected from its creation on, and then owns nothing yet.
-            let corrected = known.problems.remove(key).is_some();
-            self.report_problems(&known);
-            // An object that replaced another one while the watch was interrupted is new, even with the same content.
-            let same = known.reporting.get(key).is_some_and(|last| last.borrow().uid == observed.uid);
-            if same && !corrected && known.manifests.get(key) == Some(&manifest) {
-                drop(known);
-                self.report(key, observed).await;
-                return;
+            _ if now.deleting => {
+                self.report(key, observed(Request::Deletion)).await;
+                self.controllers.send(key, Order::Deletion).await;
             }
-            let before = known.manifests.insert(key.clone(), Arc::clone(&manifest));
-            // The budget of a single voter may be open.
-            let single = |manifest: &Manifest| manifest.spec.members == Some(1);
-            corrected
-                || before.is_some_and(|before| {
-                    before.workloads != manifest.workloads || single(&before) != single(&manifest)
-                })
-        };
-        tracing::info!(federation = %key, digest = %manifest.digest.short(), "FederatedEtcd read");
-        // A task that is older than its object, such as one for a record, has looked for the object in vain.
-        let late = !object.finalizers().iter().any(|held| held == names::FINALIZER)
-            && self.registry.published(key).is_some();
-        // The finalizer comes first: once members run, the object must not disappear without the agent.
-        self.hold(object, true).await;
-        self.registry.manifest(manifest).await;
-        // Existing objects have the previous `FederatedEtcd` as their owner, or none, and need this one.
-        if self.report(key, observed).await || reconciles || late {
-            self.registry.reconcile(key).await;
+            Ok(manifest) => {
+                if before.is_none_or(|before| before.manifest != now.manifest) {
+                    tracing::info!(federation = %key, digest = %manifest.digest.short(), "FederatedEtcd read");
+                    self.controllers.send(key, Order::Spec(Arc::clone(manifest))).await;
+                }
+                self.report(key, observed(Request::Spec(manifest.digest))).await;
+            }
+            // An invalid object changes nothing; the last valid state stays effective.
+            Err(problem) if before.is_none_or(|before| before.generation != now.generation) => {
+                tracing::error!(federation = %key, problem, "cannot apply a FederatedEtcd; nothing is changed");
+                let reason =
+                    Reason::new(Code::SpecRejected).site(&self.context.config.site).detail(problem.as_str());
+                let observed = observed(Request::Rejected(Box::new(reason)));
+                // The task of a federation that is gone may end at any moment.
+                if self.controllers.state(key).is_some_and(|state| !state.gone || state.own.is_some()) {
+                    self.report(key, observed).await;
+                } else {
+                    self.shutdown.spawn_until(Box::pin(self.writer(key).reject(observed)));
+                }
+            }
+            Err(_) => {}
         }
-    }
-
-    /// An invalid object changes nothing; the last valid state stays effective.
-    async fn reject(&self, object: &DynamicObject, key: &FederationKey, problem: String) {
-        let reason = Reason::new(Code::SpecRejected).site(&self.here.0).detail(problem.as_str());
-        self.fail(key, observed(object, Request::Rejected(Box::new(reason))), problem).await;
-    }
-
-    /// Reports a problem of an object in the log, in the report of the site and in the status.
-    async fn fail(&self, key: &FederationKey, observed: Observed, problem: String) {
-        let mut known = self.known.lock().await;
-        if known.problems.get(key).is_some_and(|(_, last)| *last == observed) {
-            return;
-        }
-        tracing::error!(federation = %key, problem, "cannot apply a FederatedEtcd; nothing is changed");
-        known.problems.insert(key.clone(), (problem, observed.clone()));
-        self.report_problems(&known);
-        drop(known);
-        // The task of a federation that is gone may end at any moment.
-        if self.registry.published(key).is_some_and(|published| !published.gone || published.own.is_some()) {
-            self.report(key, observed).await;
-        } else {
-            self.shutdown.spawn_until(Box::pin(self.writer(key).reject(self.here.0.clone(), observed)));
-        }
-    }
-
-    fn writer(&self, key: &FederationKey) -> StatusWriter {
-        let api =
-            Api::namespaced_with(self.member_objects.client.clone(), key.namespace.as_str(), &resource());
-        StatusWriter { api, key: key.clone(), events: self.events.clone(), cache: self.cache.clone() }
-    }
-
-    fn report_problems(&self, known: &Watched) {
-        let reported = known.problems.iter().map(|(key, (problem, _))| format!("{key}: {problem}"));
-        self.registry.set_problems(reported.collect());
     }
 
     /// Processes a deleted object: its finalizer was removed, by the agent or by the operator.
-    async fn on_delete(&self, key: &FederationKey, orphan: bool) {
+    async fn on_delete(&self, key: &FederationKey, last: &Declared) {
+        self.known.lock().await.declared.remove(key);
+        self.set_problem(key, None).await;
+        // An etcd that was never bootstrapped has no members that could stay.
+        let is_empty =
+            self.controllers.state(key).is_some_and(|state| state.gone && state.status.uid.is_none());
+        self.controllers
+            .send(key, if last.orphan && !is_empty { Order::Release } else { Order::Deletion })
+            .await;
+    }
+
+    async fn set_problem(&self, key: &FederationKey, problem: Option<&String>) {
         let mut known = self.known.lock().await;
-        known.manifests.remove(key);
-        known.problems.remove(key);
-        known.asked.remove(key);
-        self.report_problems(&known);
-        drop(known);
-        // The last state of the object decides: if it was deleted without its members, they keep running.
-        if orphan {
-            self.registry.undeclared(key).await;
-        } else {
-            self.registry.deleted(key).await;
+        let before = match problem {
+            Some(problem) => known.problems.insert(key.clone(), problem.clone()),
+            None => known.problems.remove(key),
+        };
+        if before.as_ref() != problem {
+            self.report_problems(&known, false);
         }
     }
 
-    /// Starts writing the status, as long as the federation has a task. Returns whether the object has replaced another one, and so
-    /// has no status yet.
-    async fn report(&self, key: &FederationKey, observed: Observed) -> bool {
+    fn report_problems(&self, known: &Watched, listed: bool) {
+        let all = known.problems.iter().map(|(key, problem)| format!("{key}: {problem}"));
+        self.controllers.report(all.collect(), listed);
+    }
+
+    fn writer(&self, key: &FederationKey) -> StatusWriter {
+        let Context { config, api, cache, .. } = &*self.context;
+        let api = Api::namespaced_with(api.client.clone(), key.namespace.as_str(), &resource());
+        StatusWriter {
+            api,
+            key: key.clone(),
+            site: config.site.clone(),
+            events: self.events.clone(),
+            cache: cache.clone(),
+        }
+    }
+
+    /// Writes the status as long as the federation has a task, and starts one if it has none.
+    async fn report(&self, key: &FederationKey, observed: Observed) {
         let mut known = self.known.lock().await;
         if let Some(reporting) = known.reporting.get(key) {
-            let another = reporting.borrow().uid != observed.uid;
             reporting.send_if_modified(|last| std::mem::replace(last, observed) != *last);
-            return another;
+            return;
         }
         let (sender, mut object) = watch::channel(observed);
         known.reporting.insert(key.clone(), sender);
         drop(known);
-        let mut task = Some(self.registry.federation(key).await);
-        let (key, writer) = (key.clone(), self.writer(key));
-        let (known, registry) = (Arc::clone(&self.known), Arc::clone(&self.registry));
+        let mut task = Some(self.controllers.open(key).await);
+        let (key, writer, shutdown) = (key.clone(), self.writer(key), self.shutdown.clone());
+        let (known, controllers) = (Arc::clone(&self.known), Arc::clone(&self.controllers));
         self.shutdown.spawn_until(async move {
-            while let Some(handle) = task {
-                writer.follow(&mut object, handle.watch()).await;
+            while let Some(updates) = task {
+                writer.follow(&mut object, updates).await;
                 // Under the lock, so that a new object either finds this writer or starts another.
                 let mut known = known.lock().await;
-                task = registry.successor(&key).await;
+                task = controllers.next(&key).await;
+                // The task has ended before it could delete the objects and remove the finalizer.
+                let held = known.declared.get(&key).filter(|last| last.deleting && last.finalizer.is_some());
+                if let Some(last) = held.filter(|_| task.is_none() && !shutdown.started()) {
+                    task = Some(controllers.open(&key).await);
+                    controllers.send(&key, if last.orphan { Order::Release } else { Order::Deletion }).await;
+                }
                 if task.is_none() {
                     known.reporting.remove(&key);
                 }
             }
         });
-        false
-    }
-
-    /// Adds or removes the finalizer, with a few attempts: a longer outage of the API server is reported elsewhere too.
-    async fn hold(&self, object: &DynamicObject, held: bool) {
-        let Some(key) = key(object) else { return };
-        let api: Api<DynamicObject> =
-            Api::namespaced_with(self.client.clone(), key.namespace.as_str(), &resource());
-        let failing = Failing::default();
-        for _ in 0..TRIES {
-            match finalizer(&api, object, held).await {
-                Ok(()) => return,
-                Err(error) => {
-                    let error = chain(&error);
-                    if failing.is_new(&error) {
-                        tracing::warn!(federation = %key, held, error, "cannot update the finalizer");
-                    }
-                }
-            }
-            tokio::time::sleep(RECONCILE_RETRY).await;
-        }
-    }
-}
-
-/// Whether an object was deleted or replaced by another one of the same name, which has another uid.
-pub(crate) fn is_another(status: &Status) -> bool {
-    let mut causes = status.details.iter().flat_map(|details| &details.causes);
-    [404, 409].contains(&status.code) || causes.any(|cause| cause.field == "metadata.uid")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn object(name: &str) -> DynamicObject {
-        let mut object = DynamicObject::new(name, &resource()).within("etcd");
-        object.annotations_mut().insert(names::ORPHAN.to_owned(), (name == "orphan").to_string());
-        object
-    }
-
-    #[test]
-    fn what_a_new_list_does_not_name_has_gone() {
-        let mut listed = Listed::default();
-        for name in ["main", "orphan", "other"] {
-            listed.names(&object(name));
-        }
-        listed.begins();
-        listed.names(&object("main"));
-        // The list was interrupted.
-        listed.begins();
-        listed.names(&object("other"));
-        listed.names(&object("main"));
-        let gone: Vec<_> = listed.before.iter().map(|(key, orphan)| (key.name.as_str(), *orphan)).collect();
-        assert_eq!(gone, [("orphan", true)]);
     }
 }

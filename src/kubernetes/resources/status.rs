@@ -11,14 +11,13 @@ use quorate_core::condition::{Condition, ConditionStatus, ConditionType, Status}
 use quorate_core::controller::{Names, Published};
 use quorate_core::convergence::{Convergence, FAULT_GRACE_MS};
 use quorate_core::id::{Digest, FederationKey, SiteName};
-use quorate_core::reason::Reason;
+use quorate_core::reason::{Code, Reason};
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 use serde_json::json;
 use tokio::sync::watch;
 
 use super::events::{self, Events};
-use super::spec_watcher::is_another;
 use crate::client::now;
 use crate::names;
 use crate::network::exposure;
@@ -32,11 +31,14 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after a refused write.
 const WRITE_RETRY: Duration = Duration::from_secs(2);
 
+/// An unchanged status is written again after this time and up to half of it more, so that an old one can be recognised.
+const HEARTBEAT_MS: u64 = 10 * 60_000;
+
 /// The generation of an object that was read last.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Observed {
     /// A new object does not have the status of the previous one.
-    pub(crate) uid: Option<String>,
+    pub(crate) uid: String,
     pub(crate) generation: Option<i64>,
     pub(crate) request: Request,
 }
@@ -46,8 +48,8 @@ pub(crate) struct Observed {
 pub(crate) enum Request {
     Spec(Digest),
     Deletion,
-    /// A deletion without the members, and why it has failed.
-    FailedOrphan(Box<Reason>),
+    /// A deletion without the members.
+    Release,
     Rejected(Box<Reason>),
 }
 
@@ -55,6 +57,7 @@ pub(crate) enum Request {
 pub(crate) struct StatusWriter {
     pub(crate) api: Api<DynamicObject>,
     pub(crate) key: FederationKey,
+    pub(crate) site: SiteName,
     pub(crate) events: Events,
     pub(crate) cache: ClusterCache,
 }
@@ -67,15 +70,16 @@ impl StatusWriter {
         mut updates: watch::Receiver<Arc<Published>>,
     ) {
         let (mut written, mut pods) = (None, self.cache.changes.of(&self.key));
-        let (mut gone, mut published, mut fault, mut last) =
-            (false, 0, None::<Clock>, object.borrow().clone());
+        let (mut published, mut fault, mut last) = (0, None::<Clock>, object.borrow().clone());
+        // Federations that start together are not written together.
+        let share = u64::from(Digest::of(self.key.to_string().as_bytes()).0[0]);
+        let heartbeat = Duration::from_millis(HEARTBEAT_MS + HEARTBEAT_MS * share / 512);
         loop {
             let begun = Clock::start();
             let (state, observed) =
                 (Arc::clone(&updates.borrow_and_update()), object.borrow_and_update().clone());
-            // The finalizer depends on `gone`, and the status does not show it.
-            if (gone, &last) != (state.gone, &observed) {
-                (gone, last, written, fault) = (state.gone, observed, None, None);
+            if last != observed {
+                (last, written, fault) = (observed, None, None);
             }
             let convergence = self.convergence(&state, &last.request);
             fault = matches!(convergence, Convergence::Fault(_)).then(|| fault.unwrap_or(begun));
@@ -95,19 +99,29 @@ impl StatusWriter {
                 continue;
             }
             drop(state);
+            if let Some((status, at)) = written.as_mut().filter(|(_, at)| at.elapsed() >= heartbeat) {
+                (status.last_heartbeat_time, *at) = (Some(now()), Clock::start());
+                if self.is_current(&last) && Box::pin(self.patch(status, None)).await.is_err() {
+                    written = None;
+                    continue;
+                }
+            }
+            let beats_in =
+                written.as_ref().map_or(Duration::MAX, |(_, at)| heartbeat.saturating_sub(at.elapsed()));
             tokio::select! {
+                biased;
                 changed = updates.changed() => if changed.is_err() { return },
                 changed = object.changed() => if changed.is_err() { return },
                 _ = pods.changed() => {}
-                () = tokio::time::sleep(stalls_in) => {}
+                () = tokio::time::sleep(stalls_in.min(beats_in)) => {}
             }
             tokio::time::sleep(DEBOUNCE.max(WRITE_INTERVAL.saturating_sub(begun.elapsed()))).await;
         }
     }
 
     /// Writes the status of a rejected object that has no federation, until that succeeds or the object is another one.
-    pub(crate) async fn reject(self, site: SiteName, observed: Observed) {
-        let nothing = Published::new(&Names { site, federation: self.key.clone() });
+    pub(crate) async fn reject(self, observed: Observed) {
+        let nothing = Published::new(&Names { site: self.site.clone(), federation: self.key.clone() });
         // It is written only once, so a fault has no grace.
         let [reconciling, stalled] = self.convergence(&nothing, &observed.request).conditions(FAULT_GRACE_MS);
         let ready =
@@ -121,19 +135,36 @@ impl StatusWriter {
     }
 
     fn convergence(&self, published: &Published, request: &Request) -> Convergence {
+        let failure =
+            self.cache.objects.of(&self.key).failure.clone().map(|reason| Convergence::Fault(*reason));
         match request {
-            Request::Deletion => Convergence::underway("the FederatedEtcd is being deleted"),
-            Request::FailedOrphan(reason) => Convergence::Fault(Reason::clone(reason)),
             Request::Rejected(reason) => Convergence::Refused(Reason::clone(reason)),
-            Request::Spec(digest) => {
-                match (Convergence::of(published, *digest), self.unready(&published.status)) {
-                    (Convergence::Reached, Some(pod)) => {
-                        Convergence::underway(format!("pod {pod} is not ready for clients yet"))
-                    }
-                    (convergence, _) => convergence,
-                }
+            Request::Deletion if !published.gone => {
+                let FederationKey { namespace, name } = &self.key;
+                let command =
+                    format!("kubectl annotate federatedetcd {name} -n {namespace} {}=true", names::ORPHAN);
+                Convergence::Fault(Reason::new(Code::DeletionPending).site(&self.site).detail(command))
             }
+            Request::Deletion | Request::Release => {
+                failure.unwrap_or_else(|| Convergence::underway("the FederatedEtcd is being deleted"))
+            }
+            Request::Spec(digest) => match (Convergence::of(published, *digest), failure) {
+                (Convergence::Reached | Convergence::Underway(..), Some(failure)) => failure,
+                (Convergence::Reached, None) if let Some(pod) = self.unready(&published.status) => {
+                    Convergence::underway(format!("pod {pod} is not ready for clients yet"))
+                }
+                (convergence, _) => convergence,
+            },
         }
+    }
+
+    /// Whether the watch has reported no other object or generation.
+    fn is_current(&self, observed: &Observed) -> bool {
+        let objects = self.cache.objects.of(&self.key);
+        objects
+            .declared
+            .as_ref()
+            .is_some_and(|now| (&now.uid, now.generation) == (&observed.uid, observed.generation))
     }
 
     /// A pod of a local member to which the client Service does not lead.
@@ -153,7 +184,7 @@ impl StatusWriter {
         published: &Published,
         observed: &Observed,
         conditions: [Condition; 2],
-        written: &mut Option<FederatedEtcdStatus>,
+        written: &mut Option<(FederatedEtcdStatus, Clock)>,
     ) -> kube::Result<()> {
         let Self { api, key, events, .. } = self;
         let next = |previous: Option<&FederatedEtcdStatus>| {
@@ -166,37 +197,40 @@ impl StatusWriter {
             )
         };
         // In most cases nothing changed, and no request is necessary.
-        if written.as_ref().is_some_and(|last| next(Some(last)) == *last) {
+        if !self.is_current(observed) || written.as_ref().is_some_and(|(last, _)| next(Some(last)) == *last) {
             return Ok(());
         }
         let Some(object) = api.get_opt(key.name.as_str()).await? else { return Ok(()) };
-        if object.metadata.deletion_timestamp.is_some() && published.gone {
-            tracing::info!(federation = %key, "nothing left at this site; removing the finalizer of the FederatedEtcd");
-            return finalizer(api, &object, false).await;
-        }
         // The watch is about to report the newer one.
-        if (&object.metadata.uid, object.metadata.generation) != (&observed.uid, observed.generation) {
+        if (object.metadata.uid.as_ref(), object.metadata.generation)
+            != (Some(&observed.uid), observed.generation)
+        {
             return Ok(());
         }
-        let previous =
-            written.take().or_else(|| serde_json::from_value(object.data.get("status")?.clone()).ok());
-        let status = next(previous.as_ref());
+        let stored = || serde_json::from_value(object.data.get("status")?.clone()).ok();
+        let previous = written.take().map(|(last, _)| last).or_else(stored);
+        let status = FederatedEtcdStatus { last_heartbeat_time: Some(now()), ..next(previous.as_ref()) };
+        // The corrected object may have another writer, whose status this one must not replace.
+        let version = object.resource_version().filter(|_| matches!(observed.request, Request::Rejected(_)));
+        self.patch(&status, version).await?;
+        let before = previous.map(|previous| previous.federation.conditions).unwrap_or_default();
+        let (status, _) = written.insert((status, Clock::start()));
+        events.publish(&object, events::changes(&before, &status.federation.conditions)).await;
+        Ok(())
+    }
+
+    async fn patch(&self, status: &FederatedEtcdStatus, version: Option<String>) -> kube::Result<()> {
+        let FederationKey { namespace, name } = &self.key;
         let mut patch = json!({
             "apiVersion": crd::API_VERSION, "kind": crd::KIND,
-            "metadata": {"name": key.name, "namespace": key.namespace},
+            "metadata": {"name": name, "namespace": namespace},
             "status": status,
         });
-        if matches!(observed.request, Request::Rejected(_)) {
-            // The corrected object may have another writer, whose status this one must not replace.
-            patch["metadata"]["resourceVersion"] = object.resource_version().into();
+        if let Some(version) = version {
+            patch["metadata"]["resourceVersion"] = version.into();
         }
         let parameters = PatchParams::apply(names::MANAGER).force();
-        api.patch_status(key.name.as_str(), &parameters, &Patch::Apply(patch)).await?;
-        let before = previous.map(|previous| previous.federation.conditions).unwrap_or_default();
-        events
-            .publish(&object, events::changes(&before, &written.insert(status).federation.conditions))
-            .await;
-        Ok(())
+        self.api.patch_status(name.as_str(), &parameters, &Patch::Apply(patch)).await.map(drop)
     }
 }
 
@@ -215,27 +249,5 @@ async fn evictions(
         && let Ok(object) = api.get(key.name.as_str()).await
     {
         events.publish(&object, evictions).await;
-    }
-}
-
-/// Server-side apply changes only the agent's own entry. The uid prevents it from creating a deleted object again.
-pub(crate) async fn finalizer(
-    api: &Api<DynamicObject>,
-    object: &DynamicObject,
-    held: bool,
-) -> kube::Result<()> {
-    let finalizers: &[&str] = if held { &[names::FINALIZER] } else { &[] };
-    let name = object.name_any();
-    let patch = json!({
-        "apiVersion": crd::API_VERSION, "kind": crd::KIND,
-        "metadata": {
-            "name": name, "namespace": object.namespace(), "uid": object.uid(), "finalizers": finalizers,
-        },
-    });
-    let parameters = PatchParams::apply(names::HOLDER).force();
-    match api.patch(&name, &parameters, &Patch::Apply(patch)).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if is_another(&status) => Ok(()),
-        Err(error) => Err(error),
     }
 }

@@ -1,29 +1,33 @@
 //! Serves the backup requests of clients, which the supervisors receive at a port of each member.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use quorate_agent::handle::Handle;
 use quorate_agent::http::snapshots;
 use quorate_core::id::Slot;
 
-use super::{KubernetesRuntime, RECONCILE_RETRY};
+use super::KubernetesRuntime;
 use crate::objects::port;
+use crate::reconcile::Progress;
+
+/// Delay after a supervisor has not answered.
+const RECONCILE_RETRY: Duration = Duration::from_secs(5);
 
 impl KubernetesRuntime {
     /// Serves at all local members, until dropped.
     pub(crate) async fn serve_backup_ports(self: Arc<Self>, federation: Handle) {
-        let mut topology = self.shared.topology.subscribe();
+        let mut progress = self.shared.reconciler.progress.clone();
+        let wanted = |Progress { facts, .. }: &Progress| {
+            (facts.addresses.iter().map(|(slot, _)| slot.clone()).collect::<Vec<_>>(), facts.anonymous)
+        };
         loop {
-            let (slots, anonymous) = {
-                let now = topology.borrow_and_update();
-                (now.slots.clone(), now.anonymous)
-            };
-            let all = slots.iter().map(|slot| self.serve_backup_port(slot, anonymous, &federation));
+            let served = wanted(&progress.borrow_and_update());
+            let all = served.0.iter().map(|slot| self.serve_backup_port(slot, served.1, &federation));
             tokio::select! {
                 () = futures::future::join_all(all).then(|_| futures::future::pending::<()>()) => {}
-                // Never fails: `self` holds the sender.
-                _ = topology.wait_for(|now| now.slots != slots || now.anonymous != anonymous) => {}
+                ended = progress.wait_for(|now| wanted(now) != served).map(|now| now.is_err()) => if ended { return },
             }
         }
     }

@@ -1,28 +1,33 @@
-//! Follows the Secrets of `clientService.tls`, has members restarted for changed roots, and reports how far that is.
+//! Reads the Secrets that a spec names, and has members restarted for changed roots of `clientService.tls`.
 
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
 
+use quorate_agent::adoption::credentials;
 use quorate_agent::fault::Fault;
-use quorate_api::crd::ClientTlsStatus;
-use quorate_api::workload::{ClientService, ProvidedTls, SecretKey};
+use quorate_api::workload::{ProvidedTls, SecretKey};
 use quorate_core::id::{Digest, Slot};
 use quorate_core::reason::Code;
 use quorate_core::rotation::MemberRoots;
 use quorate_link::options::Certificates;
 use quorate_link::pki;
 use quorate_link::tls::provided::{Provided, former_roots};
-use tokio::sync::OwnedSemaphorePermit;
 
-use super::{RECONCILE_RETRY, RuntimeState};
-use crate::members::Described;
-use crate::network::topology::{Certificate, update};
+use super::RuntimeState;
+use crate::reconcile::calls::{Adoption, Reply};
 use crate::{names, secret_files};
 
-/// Interval of checks for changed Secrets.
-const POLL_INTERVAL: Duration = Duration::from_mins(1);
 /// The usual file with roots.
 const ROOTS: &str = "ca.crt";
+
+/// The certificate of the client ports.
+#[derive(Clone, Default)]
+pub(super) enum Certificate {
+    #[default]
+    Unknown,
+    /// None if it is quorate's own.
+    Known(Option<Arc<Provided>>),
+}
 
 /// Whether a member admits the clients that it should: those of the `given` roots, and none of those that are `gone`.
 /// Other roots cause no restart here: quorate's own rotation waits for windows.
@@ -50,7 +55,7 @@ impl RuntimeState {
         for (name, key) in wanted {
             // Certificate and key are of one version of their Secret.
             if last.0 != Some(name) {
-                last = (Some(name), self.member_objects.secret(&self.federation, name).await?);
+                last = (Some(name), self.api().secret(&self.federation, name).await?);
             }
             let Some(secret) = &last.1 else { return Ok(Err(format!("there is no Secret {name}"))) };
             let Some(text) = secret_files::text(secret, key) else {
@@ -65,114 +70,53 @@ impl RuntimeState {
         Ok(checked.map(|()| provided).map_err(|why| format!("Secret {}: {why}", tls.secret_name)))
     }
 
-    /// The certificate that members have now.
-    async fn current_certificate(&self) -> Result<Certificate, Fault> {
-        let known = self.topology.borrow().certificate.clone();
-        if known != Certificate::Unknown {
+    /// The provided certificate that members have now.
+    async fn current_certificate(&self) -> Result<Option<Arc<Provided>>, Fault> {
+        let known = self.certificate.lock().clone();
+        if let Certificate::Known(known) = known {
             return Ok(known);
         }
         let secrets =
-            self.member_objects.members(&self.federation).await.map_err(|error| Fault::from_error(&error))?;
+            self.api().members(&self.federation).await.map_err(|error| Fault::from_error(&error))?;
         let among = |secret| Provided::among(|name: &Path| secret_files::text(secret, name.to_str()?));
-        Ok(secrets
-            .iter()
-            .find_map(among)
-            .map_or(Certificate::Own, |found| Certificate::Provided(found.into())))
+        Ok(secrets.iter().find_map(among).map(Arc::new))
     }
 
-    /// Determines the certificate for the members; returns the problem of the Secrets, if they have one. Then members
-    /// keep what they have: a deleted Secret must neither lock out applications nor block a restart.
-    pub(super) async fn provide(
-        &self,
-        described: &Described,
-        service: &ClientService,
-    ) -> Result<Option<String>, Fault> {
-        let (next, problem) = match &service.tls {
-            _ if !described.valid() => (self.current_certificate().await?, None),
-            None => (Certificate::Own, None),
+    /// The certificate for the members, and the problem of the Secrets if they have one. Then members keep what they
+    /// have: a deleted Secret must neither lock out applications nor block a restart.
+    pub(super) async fn certificate(&self, tls: Option<&ProvidedTls>, keep: bool) -> Result<Reply, Fault> {
+        let (next, problem) = match tls {
+            _ if keep => (self.current_certificate().await?, None),
+            None => (None, None),
             Some(tls) => match self.read_provided(tls).await? {
-                Ok(provided) => (Certificate::Provided(provided.into()), None),
+                Ok(provided) => (Some(provided.into()), None),
                 Err(problem) => (self.current_certificate().await?, Some(problem)),
             },
         };
-        let before = update(&self.topology, |now| now.certificate = next.clone()).certificate;
-        if before != next && before != Certificate::Unknown {
-            self.renewals.send_modify(|count| *count += 1);
-        }
-        Ok(problem)
+        *self.certificate.lock() = Certificate::Known(next.clone());
+        Ok(Reply::Certificate(next, problem))
     }
 
-    /// Follows the settings of the client Service; never ends.
-    pub(super) async fn watch_provided(&self) {
-        let mut asked = self.renewals.subscribe();
-        loop {
-            asked.mark_unchanged();
-            let permit = self.cache.permit().await;
-            let wait = Box::pin(self.check_provided(permit)).await.unwrap_or_else(|error| {
-                tracing::debug!(federation = %self.federation, %error, "cannot check provided certificates");
-                RECONCILE_RETRY
-            });
-            let due = async {
-                tokio::time::sleep(wait).await;
-                // A hibernation may last months, and causes no requests.
-                while self.unsupervised().is_some() && !self.external.active() {
-                    tokio::time::sleep(RECONCILE_RETRY).await;
-                }
-            };
-            tokio::select! {
-                () = due => {}
-                // `self` holds the sender, so this never fails.
-                _ = asked.changed() => {}
-            }
+    /// Copies the operator's Secret to the folder with the credentials of an adoption, or removes that folder.
+    pub(super) async fn follow_credentials(&self, adoption: Adoption) -> Result<(), Fault> {
+        let place = credentials(&self.site.config.state_dir, &self.federation);
+        if adoption == Adoption::Copy || (adoption == Adoption::CopyWhileActive && self.external.active()) {
+            let secret =
+                self.api().secret(&self.federation, &names::adopt(self.federation.name.as_str())).await?;
+            return secret.map_or(Ok(()), |secret| secret_files::write(&place, &secret));
         }
-    }
-
-    /// Returns the time until the next check.
-    async fn check_provided(&self, permit: Option<OwnedSemaphorePermit>) -> Result<Duration, Fault> {
-        let described = self.member_objects.described(&self.federation).await?;
-        let service = described.section(&self.site.config.site, &self.section).client_service;
-        let problem = self.provide(&described, &service).await?;
-        self.follow_credentials(&described).await?;
-        drop(permit);
-        if !described.valid() {
-            // An object that is created again requests a renewal.
-            return Ok(if described.owner.is_some() { POLL_INTERVAL } else { Duration::MAX });
+        if adoption != Adoption::Keep && place.exists() {
+            std::fs::remove_dir_all(place).map_err(|error| Fault::from_error(&error))?;
         }
-        let anonymous = service.backup_port.is_some_and(|port| port.anonymous == Some(true));
-        update(&self.topology, |now| now.anonymous = anonymous);
-        if service.tls.is_none() && described.client_tls.is_none() {
-            return Ok(if described.peer_ca.is_some() { RECONCILE_RETRY } else { Duration::MAX });
-        }
-        let (reason, message) = match (problem, self.pending().await) {
-            (Some(problem), _) => (ClientTlsStatus::INVALID, problem),
-            (None, Some(pending)) => (ClientTlsStatus::PENDING, pending),
-            (None, None) => (ClientTlsStatus::READY, "members admit the given clients".to_owned()),
-        };
-        let ready = reason == ClientTlsStatus::READY;
-        let status = ClientTlsStatus { observed: service.tls, reason: reason.to_owned(), message };
-        // After `tls` was removed the status stays until no member admits those clients any more.
-        let status = Some(status).filter(|status| status.observed.is_some() || !ready);
-        if status.as_ref() != described.client_tls.as_deref() {
-            if let Some(status) = status.as_ref().filter(|_| reason == ClientTlsStatus::INVALID) {
-                let problem = &status.message;
-                tracing::warn!(federation = %self.federation, problem, "provided certificates cannot be used");
-            }
-            self.member_objects.report_tls(&self.federation, status.as_ref()).await?;
-        }
-        Ok(if ready { POLL_INTERVAL } else { RECONCILE_RETRY })
-    }
-
-    fn unsupervised(&self) -> Option<Slot> {
-        self.local_slots().into_iter().find(|slot| !self.supervisors.has(slot))
+        Ok(())
     }
 
     /// Why a member does not admit exactly the given clients yet. Marks those that need a restart.
-    async fn pending(&self) -> Option<String> {
-        if let Some(slot) = self.unsupervised() {
-            return Some(format!("member {} is stopped, or was not asked yet", self.slot_name(&slot)));
+    pub(super) async fn pending(&self, provided: Option<&Provided>, slots: Vec<Slot>) -> Option<String> {
+        if let Some(slot) = slots.iter().find(|slot| !self.supervisors.has(slot)) {
+            return Some(format!("member {} is stopped, or was not asked yet", self.slot_name(slot)));
         }
-        let certificate = self.topology.borrow().certificate.clone();
-        let clients = certificate.provided().map(|provided| provided.client_roots.as_str());
+        let clients = provided.map(|provided| provided.client_roots.as_str());
         let given = pki::digests(clients.unwrap_or_default());
         let verdict = |slot: &Slot, held: &MemberRoots| {
             let folder = self.volume(slot);

@@ -22,10 +22,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::RuntimeState;
 use crate::client::refusal;
-use crate::members::image;
-use crate::names;
-use crate::objects::{self, Owner};
+use crate::reconcile::desired::image;
 use crate::watch::pod_problems;
+use crate::{names, objects};
 
 /// How long one call waits for the restore, which goes on afterwards: less than an action of the controller may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,22 +40,21 @@ pub(super) struct Restoring(Box<Grant>, future::Shared<BoxFuture<'static, Result
 
 impl RuntimeState {
     /// Refuses to start a new etcd where the owner of the object knows of other data.
-    pub(super) async fn permit_seed(&self, grant: &Grant) -> Result<(), Fault> {
+    pub(super) fn permit_seed(&self, grant: &Grant) -> Result<(), Fault> {
         if grant.kind != GrantKind::Seed || grant.restore.is_some() {
             return Ok(());
         }
-        let described = self.member_objects.described(&self.federation).await?;
-        if !described.valid() {
+        let Some(declared) = self.objects().declared.clone() else {
             return Err(Fault::new("without its FederatedEtcd it is unknown whether the etcd starts empty"));
-        }
-        if described.initial.as_deref() == Some(names::SPENT) {
+        };
+        if declared.initial.as_deref() == Some(names::SPENT) {
             let text = "this etcd has had data; to start from its bucket, delete the FederatedEtcd and keep the Etcd";
             return Err(Fault::new(text));
         }
         let awaited = |_| {
             Err(Fault::new(format!("{} names a backup, and spec.bootstrap.from does not", names::INITIAL)))
         };
-        described.initial.as_ref().map_or(Ok(()), awaited)
+        declared.initial.as_ref().map_or(Ok(()), awaited)
     }
 
     /// Starts the restore for a grant, unless that is done, and sends the grant if it ends within a while.
@@ -81,7 +79,7 @@ impl RuntimeState {
             |_| Err(Fault::host(Reason::new(Code::RestoreRunning).site(&grant.slot.site).detail(place)));
         let restored = tokio::time::timeout(CALL_TIMEOUT, result).await.unwrap_or_else(running)?;
         let (grant, uid) = restored.as_ref();
-        let pod = self.member_objects.pod(&self.federation, &self.slot_name(&grant.slot)).await?;
+        let pod = self.api().pod(&self.federation, &self.slot_name(&grant.slot)).await?;
         if pod.and_then(|pod| pod.uid()) != *uid {
             self.end_restore(&grant.slot);
             return Err(Fault::new(
@@ -107,18 +105,18 @@ impl RuntimeState {
             };
             *place = self.supervisors.send_backup(&grant.slot, file).await?;
         }
-        let pod = self.member_objects.pod(federation, &slot).await?;
+        let pod = self.api().pod(federation, &slot).await?;
         let pod = pod.ok_or_else(|| Fault::new(format!("{slot} has no pod")))?;
-        let job = self.job(&grant, &pod).await?;
+        let job = self.job(&grant, &pod)?;
         let name = job.name_any();
         match self.run(&job).await {
             Ok(()) => tracing::info!(%federation, job = name, "a Job has restored the data"),
             Err(why) => tracing::warn!(%federation, job = name, why, "the member restores its data itself"),
         }
         // With SELinux the volume now has the labels of the Job's pod; only a new pod of the member gets it back.
-        self.member_objects.replace(federation, &pod).await?;
+        self.api().replace(federation, &pod).await?;
         loop {
-            let next = self.member_objects.pod(federation, &slot).await?.and_then(|next| next.uid());
+            let next = self.api().pod(federation, &slot).await?.and_then(|next| next.uid());
             if next.is_some() && next != pod.uid() {
                 return Ok(Arc::new((grant, next)));
             }
@@ -126,27 +124,22 @@ impl RuntimeState {
         }
     }
 
-    async fn job(&self, grant: &Grant, member: &Pod) -> Result<Job, Fault> {
-        let described = self.member_objects.described(&self.federation).await?;
-        let owner = Owner { federation: &self.federation, reference: described.owner.as_ref() };
-        let section = described.section(&grant.slot.site, &self.section);
+    fn job(&self, grant: &Grant, member: &Pod) -> Result<Job, Fault> {
+        let section = self.section();
         let image = image::found(&section, &grant.settings.version)?;
         let node = member.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
         let node = node.ok_or_else(|| Fault::new(format!("pod {} has no node", member.name_any())))?;
         let json = serde_json::to_string(grant).map_err(|error| Fault::from_error(&error))?;
-        Ok(objects::restore_job(&owner, &section, (&grant.slot, node), &image, &json))
+        Ok(objects::restore_job(&self.federation, &section, (&grant.slot, node), &image, &json))
     }
 
     /// Runs a Job to its end, or returns why it has no result.
     async fn run(&self, job: &Job) -> Result<(), String> {
-        self.member_objects
-            .start(&self.federation, job)
-            .await
-            .map_err(|error| refusal(&error).to_string())?;
+        self.api().start(&self.federation, job).await.map_err(|error| refusal(&error).to_string())?;
         let mut ran = Clock::start();
         loop {
             // An API server that is away for a moment ends no restore.
-            let pod = self.member_objects.pods_of(&self.federation, job).await.unwrap_or_default().pop();
+            let pod = self.api().pods_of(&self.federation, job).await.unwrap_or_default().pop();
             match pod.as_ref().and_then(phase) {
                 Some("Succeeded") => return Ok(()),
                 Some("Failed") => return Err(pod.as_ref().and_then(failure).unwrap_or_default()),

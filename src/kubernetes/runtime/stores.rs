@@ -24,8 +24,8 @@ impl RuntimeState {
 
     /// The content of a Secret, as environment variables.
     async fn variables(&self, name: &str) -> Result<Variables, Fault> {
-        let Self { member_objects, federation, .. } = self;
-        let secret = member_objects.secret(federation, name).await?;
+        let federation = &self.federation;
+        let secret = self.api().secret(federation, name).await?;
         let missing =
             || Fault::new(format!("there is no Secret {name} in the namespace {}", federation.namespace));
         let data = secret.ok_or_else(missing)?.data.unwrap_or_default();
@@ -42,7 +42,7 @@ impl RuntimeState {
             Some(name) => Some(self.variables(name).await?),
             None => None,
         };
-        let (config, shared) = (&self.site.config, self.section.shared_stores.as_deref());
+        let (config, shared) = (&self.site.config, self.reconciler.context.site.shared_stores.as_deref());
         let policy =
             Policy { namespace: self.federation.namespace.as_str(), state_dir: &config.state_dir, shared };
         policy.check(url, variables.as_ref()).map_err(|why| access::forbidden(&config.site, url, &why))?;
@@ -51,7 +51,8 @@ impl RuntimeState {
 
     /// The store of the federation, if it has one.
     pub(super) async fn store(&self) -> Result<Option<StoreAccess>, Fault> {
-        let backup = self.member_objects.described(&self.federation).await?.backup.unwrap_or_default();
+        let backup =
+            self.objects().manifest.as_ref().and_then(|all| all.spec.backup.clone()).unwrap_or_default();
         let Some(url) = backup.store else { return Ok(None) };
         let credentials = self.credentials(&url, backup.credentials.as_deref()).await?;
         Ok(Some((url, credentials)))

@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate_agent::handle::Handle;
 use quorate_link::clock::Clock;
 
-use super::KubernetesRuntime;
-use crate::network::client_secret;
+use super::{KubernetesRuntime, client_secret};
+use crate::queue::Priority;
 use crate::users::Users;
 use crate::users::reconcile::{Pass, Reconciler, Situation};
 
@@ -28,14 +28,19 @@ impl KubernetesRuntime {
     pub(crate) async fn follow_users(self: Arc<Self>, users: Users, handle: Handle) {
         let (shared, federation) = (&self.shared, &self.shared.federation);
         let (mut updates, mut changes) = (handle.watch(), users.changes.of(federation));
-        let (mut renewals, mut secret) = (shared.renewals.subscribe(), shared.written.subscribe());
+        let (mut requested, mut progress) =
+            (shared.reconciler.requested.subscribe(), shared.reconciler.progress.clone());
         // Most of a thousand federations have no users, and need no memory for them.
         let (mut reconciler, mut leaderless) = (None::<Box<Reconciler>>, None::<Clock>);
         let mut permit = None;
         loop {
             changes.mark_unchanged();
             let (objects, published) = (users.of(federation), Arc::clone(&updates.borrow_and_update()));
-            let (requests, written) = (*renewals.borrow_and_update(), *secret.borrow_and_update());
+            let (requests, scope) = {
+                let now = requested.borrow_and_update();
+                (now.renewals, now.scope)
+            };
+            let written = progress.borrow_and_update().client_roots;
             let desired = published.effective.as_ref().and_then(|spec| spec.authentication());
             let has_leader = published.status.leader.is_some();
             leaderless = (!has_leader).then(|| leaderless.unwrap_or_else(Clock::start));
@@ -51,17 +56,16 @@ impl KubernetesRuntime {
                 Some(_) if let Some(grace) = grace => pause = grace,
                 // After a start all federations get here at the same moment. What was read is stale after the wait.
                 Some(_) if reconciler.is_none() && permit.is_none() => {
-                    permit = Some(shared.cache.permit().await);
+                    permit = Some(
+                        shared.reconciler.context.queue.turn(&federation.namespace, Priority::Routine).await,
+                    );
                     continue;
                 }
                 Some(objects) => {
                     let reconciler = reconciler.get_or_insert_default();
                     let work = async {
                         let situation = Situation {
-                            etcd: shared
-                                .topology
-                                .borrow()
-                                .scope
+                            etcd: scope
                                 .filter(|_| !published.gone)
                                 .map(|scope| (scope, published.status.epoch)),
                             connection: client_secret::connection(&shared.folder),
@@ -74,7 +78,7 @@ impl KubernetesRuntime {
                             return Duration::MAX;
                         }
                         let (site, member_objects, view) =
-                            (&shared.site, &shared.member_objects, published.view.as_deref());
+                            (&shared.site, shared.api(), published.view.as_deref());
                         let pause = reconciler
                             .run(&Pass {
                                 site,
@@ -95,10 +99,10 @@ impl KubernetesRuntime {
             drop((published, permit.take()));
             tokio::select! {
                 next = updates.changed() => if next.is_err() { return },
-                // None of these fails: `self` holds the senders.
+                next = progress.changed() => if next.is_err() { return },
+                // Neither fails: `self` holds the senders.
                 _ = changes.changed() => {}
-                _ = renewals.changed() => {}
-                _ = secret.changed() => {}
+                _ = requested.changed() => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }

@@ -13,8 +13,7 @@ use quorate_link::pki;
 
 use super::status::Problem;
 use crate::members::MemberObjects;
-use crate::objects::Owner;
-use crate::{names, secret_files};
+use crate::{names, objects, secret_files};
 
 /// Cluster API sees only Secrets with this label.
 const CLUSTER_NAME: &str = "cluster.x-k8s.io/cluster-name";
@@ -74,9 +73,8 @@ impl<'a> Secrets<'a> {
         labels.extend(
             (user.layout == Layout::ClusterAPI).then(|| (CLUSTER_NAME.to_owned(), user.secret.clone())),
         );
-        let reference = self.object.owner_ref(&());
-        let mut metadata = Owner { federation: self.federation, reference: reference.as_ref() }
-            .metadata(name.to_owned(), labels);
+        let mut metadata = objects::metadata(self.federation, name.to_owned(), labels);
+        metadata.owner_references = self.object.owner_ref(&()).map(|owner| vec![owner]);
         metadata.annotations = Some(BTreeMap::from([(names::USER.to_owned(), self.object.name_any())]));
         let data = files.into_iter().map(|(name, text)| (name, ByteString(text.into()))).collect();
         Secret { metadata, data: Some(data), type_: Some("Opaque".to_owned()), ..Secret::default() }
@@ -98,12 +96,12 @@ impl<'a> Secrets<'a> {
                     && old.owner_references() == next.owner_references()
             };
             if !self.own.iter().any(same) {
-                self.member_objects.apply(self.federation, &next).await?;
+                self.member_objects.apply_secret(self.federation, &next).await?;
             }
         }
         for old in &self.own {
             if !secrets.contains(&old.name_any()) {
-                self.member_objects.delete::<Secret>(self.federation, &old.name_any()).await?;
+                self.member_objects.delete_secret(self.federation, &old.name_any()).await?;
             }
         }
         Ok(Issued {

@@ -1,58 +1,68 @@
-//! The pods, nodes and Services that the federations of this site read, kept current by watches.
+//! What the federations of this site read from the Kubernetes cluster, kept current by watches.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use futures::channel::mpsc;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Client, ResourceExt as _};
 use parking_lot::Mutex;
 use quorate_agent::dns::Dns;
-use quorate_api::config::Kubernetes;
-use quorate_core::id::{FederationKey, Slot};
-use quorate_link::clock::Clock;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use quorate_api::config::{Kubernetes, SiteConfig};
+use quorate_core::id::FederationKey;
 
-use super::autoscaling::Autoscalers;
+use super::autoscaling::{Autoscalers, Sizing};
 use super::index::{Changes, Index};
+use super::objects::{News, ObjectCache, Objects};
 use super::refusals::Refusals;
+use crate::client::apis;
 use crate::names;
-use crate::starts::Starts;
-
-/// Federations that are reconciled at the same time.
-const AT_ONCE: usize = 32;
-/// The taints of a node that an autoscaler drains: Cluster Autoscaler, Karpenter, and Karpenter before its version 1.
-const DRAIN_TAINTS: [&str; 3] =
-    ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted", "karpenter.sh/disruption"];
-/// Whether a node accepts no new pods, as at the beginning of a drain.
-fn is_draining(node: &Node) -> bool {
-    let Some(spec) = &node.spec else { return false };
-    let mut taints = spec.taints.iter().flatten();
-    spec.unschedulable == Some(true) || taints.any(|taint| DRAIN_TAINTS.contains(&taint.key.as_str()))
-}
 
 /// The state of the Kubernetes cluster that all federations of the site share.
 #[derive(Clone)]
 pub(crate) struct ClusterCache {
-    /// The Services that expose members.
-    pub(crate) services: Index<Service>,
+    pub(crate) objects: ObjectCache,
     pub(crate) pods: Index<Pod>,
     pub(crate) nodes: Index<Node>,
     /// The addresses of this site's gateway, once it has served.
     pub(crate) gateway: Arc<Mutex<Vec<SocketAddr>>>,
     /// Resolves the host names of load balancers.
     pub(crate) dns: Arc<Dns>,
-    pub(crate) autoscalers: Autoscalers,
+    autoscalers: Autoscalers,
     refusals: Refusals,
     pub(crate) changes: Changes,
-    permits: Arc<Semaphore>,
-    pub(crate) starts: Starts,
+}
+
+/// The Kubernetes cluster at one moment, as far as it concerns one federation.
+pub(crate) struct Cluster {
+    pub(crate) objects: Arc<Objects>,
+    pods: Vec<Arc<Pod>>,
+    /// None while they are not read.
+    pub(crate) nodes: Option<Vec<Arc<Node>>>,
+    pub(crate) gateway: Vec<SocketAddr>,
+    pub(crate) sizing: Sizing,
+    /// The StatefulSets that cannot create their pods, each with the cause.
+    refusals: Vec<(String, String)>,
+}
+
+impl Cluster {
+    /// The pod of the slot with this name.
+    pub(crate) fn pod(&self, slot: &str) -> Option<&Pod> {
+        let name = names::pod(slot);
+        self.pods.iter().map(Arc::as_ref).find(|pod| pod.metadata.name.as_ref() == Some(&name))
+    }
+
+    /// Why the slot with this name has no pod.
+    pub(crate) fn refusal(&self, slot: &str) -> Option<&str> {
+        self.refusals.iter().find(|(set, _)| set == slot).map(|(_, why)| why.as_str())
+    }
 }
 
 impl ClusterCache {
     pub(crate) fn new() -> Self {
         let changes = Changes::default();
         Self {
-            services: Index::new(changes.clone()),
+            objects: ObjectCache::new(changes.clone()),
             pods: Index::new(changes.clone()),
             nodes: Index::new(changes.clone()),
             gateway: Arc::default(),
@@ -60,59 +70,44 @@ impl ClusterCache {
             autoscalers: Autoscalers::default(),
             refusals: Refusals::new(changes.clone()),
             changes,
-            permits: Arc::new(Semaphore::new(AT_ONCE)),
-            starts: Starts::default(),
         }
     }
 
-    /// Waits for a permit for work that is not urgent. After a start all federations have such work, and a thousand at
-    /// the same time would need too much memory.
-    pub(crate) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.permits).acquire_owned().await.ok() // fails only if it was closed, which never happens
-    }
-
-    /// Whether the pod of a slot is about to stop for a while: its node is being drained, or the pod is annotated
-    /// accordingly.
-    pub(crate) fn leaves(&self, federation: &FederationKey, slot: &Slot) -> bool {
-        let pod = self.pods.get(federation.namespace.as_str(), &names::pod(&slot.name(&federation.name)));
-        let Some(pod) = pod else { return false };
-        let asked = pod.annotations().get(names::LEAVE).is_some_and(|value| value == "true");
-        let node = pod.spec.as_ref().and_then(|spec| self.nodes.get("", spec.node_name.as_deref()?));
-        asked || node.is_some_and(|node| is_draining(&node))
-    }
-
-    /// Whether the pod of a slot has to be replaced to get its resources.
-    pub(crate) fn outdated(&self, federation: &FederationKey, slot: &Slot) -> bool {
-        let pod = self.pods.get(federation.namespace.as_str(), &names::pod(&slot.name(&federation.name)));
-        pod.is_some_and(|pod| {
-            pod.annotations().contains_key(names::OUTDATED)
-                || super::pod_problems::lacks_room(&pod, Clock::unix_seconds())
+    /// None until the first lists are complete.
+    pub(crate) fn of(&self, federation: &FederationKey, site: &Kubernetes) -> Option<Cluster> {
+        let (namespace, prefix) = (federation.namespace.as_str(), format!("{}-", federation.name));
+        let pods = self.pods.named(namespace, &prefix).filter(|_| self.objects.has_listed(namespace))?;
+        for pod in &pods {
+            self.refusals
+                .over(namespace, pod.name_any().trim_end_matches(|c| c != '-').trim_end_matches('-'));
+        }
+        Some(Cluster {
+            objects: self.objects.of(federation),
+            pods,
+            nodes: self.nodes.named("", ""),
+            gateway: self.gateway.lock().clone(),
+            sizing: self.autoscalers.sizing(federation, site),
+            refusals: self.refusals.named(namespace, &prefix),
         })
     }
 
-    /// What keeps the pod of a slot from running, or from being created.
-    pub(crate) fn problem(&self, federation: &FederationKey, slot: &Slot) -> Option<String> {
-        let (namespace, set) = (federation.namespace.as_str(), slot.name(&federation.name));
-        let Some(pod) = self.pods.get(namespace, &names::pod(&set)) else {
-            return self.refusals.of(namespace, &set);
-        };
-        self.refusals.over(namespace, &set);
-        super::pod_problems::of(&pod)
-    }
-
     /// Watches quorate's objects in the configured namespaces, and the nodes if that is permitted, until dropped.
-    pub(crate) async fn follow(&self, client: &Client, section: &Kubernetes) {
+    pub(crate) async fn follow(
+        &self,
+        client: &Client,
+        (config, site): (&SiteConfig, &Kubernetes),
+        news: &mpsc::UnboundedSender<News>,
+    ) {
         let ours = format!("{}={}", names::MANAGED_BY, names::QUORATE);
         let nodes = async {
-            if section.nodes {
+            if site.nodes {
                 self.nodes.follow(vec![(None, kube::Api::all(client.clone()))], None).await;
             }
         };
-        let exposing = format!("{ours},{}={}", names::KIND, names::EXPOSURE);
-        let services = self.services.follow(crate::client::apis(client, section), Some(&exposing));
-        let pods = self.pods.follow(crate::client::apis(client, section), Some(&ours));
-        let refusals = self.refusals.follow(crate::client::apis(client, section));
-        let autoscalers = Box::pin(self.autoscalers.follow(client, section, &self.changes));
-        futures::future::join5(services, pods, nodes, refusals, autoscalers).await;
+        let objects = self.objects.follow(client, (config, site), news);
+        let pods = self.pods.follow(apis(client, site), Some(&ours));
+        let refusals = self.refusals.follow(apis(client, site));
+        let autoscalers = Box::pin(self.autoscalers.follow(client, site, &self.changes));
+        futures::future::join5(objects, pods, nodes, refusals, autoscalers).await;
     }
 }

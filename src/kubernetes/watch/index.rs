@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{
-    Container, ContainerPort, Node, Pod, PodCondition, PodSpec, PodStatus, Service, ServiceSpec,
+    Container, ContainerPort, Node, NodeCondition, NodeStatus, Pod, PodCondition, PodSpec, PodStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::Api;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::pod_problems;
 use crate::names::{self, READY, RESIZE_PENDING};
 use crate::objects::port;
-use crate::watch::events_of;
+use crate::watch::{Namespaces, events_of};
 
 /// Objects per page of a list.
 pub const PAGE: u32 = 50;
@@ -73,12 +73,17 @@ fn federation<K: Resource<DynamicType = ()>>(object: &K) -> Option<ObjectKey> {
 /// The objects of one kind; cheap to clone.
 pub(crate) struct Index<K> {
     objects: Arc<Mutex<BTreeMap<ObjectKey, Arc<K>>>>,
+    listed: Arc<Mutex<Namespaces>>,
     changes: Changes,
 }
 
 impl<K> Clone for Index<K> {
     fn clone(&self) -> Self {
-        Self { objects: Arc::clone(&self.objects), changes: self.changes.clone() }
+        Self {
+            objects: Arc::clone(&self.objects),
+            listed: Arc::clone(&self.listed),
+            changes: self.changes.clone(),
+        }
     }
 }
 
@@ -92,23 +97,26 @@ pub(crate) trait Trim {
     fn trim(&mut self);
 }
 
-impl Trim for Service {
-    fn trim(&mut self) {
-        let ports = self.spec.take().and_then(|spec| spec.ports).map(fitted);
-        self.spec = Some(ServiceSpec { ports, ..ServiceSpec::default() });
-    }
-}
-
 impl Trim for Node {
     fn trim(&mut self) {
-        if let Some(status) = &mut self.status {
-            status.images = None;
-        }
+        let NodeStatus { addresses, conditions, .. } = self.status.take().unwrap_or_default();
+        // Without its times, which change every few minutes.
+        let ready = conditions.into_iter().flatten().find(|condition| condition.type_ == READY);
+        let ready = ready.map(|NodeCondition { type_, status, .. }| NodeCondition {
+            type_,
+            status,
+            ..Default::default()
+        });
+        let conditions = ready.map(|ready| vec![ready]);
+        self.status = Some(NodeStatus { addresses, conditions, ..NodeStatus::default() });
     }
 }
 
 impl Trim for Pod {
     fn trim(&mut self) {
+        let labels = self.metadata.labels.take().and_then(|mut all| all.remove_entry(names::COMPONENT));
+        let leaving = labels.filter(|(_, component)| component == names::LEAVING);
+        self.metadata.labels = leaving.map(|entry| BTreeMap::from([entry]));
         let PodSpec { node_name, containers, .. } = self.spec.take().unwrap_or_default();
         let containers = fitted(containers.into_iter().filter_map(remote_port).collect());
         self.spec = Some(PodSpec { node_name, containers, ..PodSpec::default() });
@@ -137,52 +145,42 @@ fn remote_port(container: Container) -> Option<Container> {
 
 /// Drops unused metadata and fields. The list of managed fields alone is half of an object.
 fn trim<K: Resource + Trim>(object: &mut K) {
-    let ObjectMeta { name, namespace, generation, annotations, labels, deletion_timestamp, .. } =
+    let ObjectMeta { name, namespace, uid, annotations, labels, deletion_timestamp, .. } =
         std::mem::take(object.meta_mut());
-    let leaving = labels.and_then(|mut all| all.remove_entry(names::COMPONENT));
-    let leaving = leaving.filter(|(_, component)| component == names::LEAVING);
-    let labels = leaving.map(|entry| BTreeMap::from([entry]));
-    let used = |(name, _): &(String, String)| [names::LEAVE, names::OUTDATED].contains(&name.as_str());
+    let used =
+        |(name, _): &(String, String)| name == names::OUTDATED || names::EVICTION.contains(&name.as_str());
     let annotations: BTreeMap<_, _> = annotations.into_iter().flatten().filter(used).collect();
     let annotations = Some(annotations).filter(|used| !used.is_empty());
-    *object.meta_mut() = ObjectMeta {
-        name,
-        namespace,
-        generation,
-        annotations,
-        labels,
-        deletion_timestamp,
-        ..ObjectMeta::default()
-    };
+    *object.meta_mut() =
+        ObjectMeta { name, namespace, uid, annotations, labels, deletion_timestamp, ..ObjectMeta::default() };
     object.trim();
 }
 
 impl<K> Index<K>
 where
-    K: Resource<DynamicType = ()> + Trim + Clone + Debug + DeserializeOwned + Send + 'static,
+    K: Resource<DynamicType = ()> + Trim + PartialEq + Clone + Debug + DeserializeOwned + Send + 'static,
 {
     /// An empty cache.
     pub(crate) fn new(changes: Changes) -> Self {
-        Self { objects: Arc::default(), changes }
+        Self { objects: Arc::default(), listed: Arc::default(), changes }
     }
 
     fn put(&self, mut object: K) {
         let concerned = federation(&object);
         trim(&mut object);
-        let key = object_key(&object);
-        self.objects.lock().insert(key, Arc::new(object));
-        self.changes.notify(concerned.as_ref());
+        let (key, object) = (object_key(&object), Arc::new(object));
+        let before = self.objects.lock().insert(key, Arc::clone(&object));
+        if before != Some(object) {
+            self.changes.notify(concerned.as_ref());
+        }
     }
 
-    /// The objects of a namespace.
-    pub(crate) fn of(&self, namespace: &str) -> Vec<Arc<K>> {
-        let objects = self.objects.lock();
-        let from = (namespace.to_owned(), String::new());
-        objects
-            .range(from..)
-            .take_while(|((of, _), _)| of == namespace)
-            .map(|(_, object)| Arc::clone(object))
-            .collect()
+    /// The objects of a namespace whose names have a prefix; none before the first list.
+    pub(crate) fn named(&self, namespace: &str, prefix: &str) -> Option<Vec<Arc<K>>> {
+        let (listed, objects) = (self.listed.lock().contains(namespace), self.objects.lock());
+        let found = objects.range((namespace.to_owned(), prefix.to_owned())..);
+        let found = found.take_while(|((of, name), _)| of == namespace && name.starts_with(prefix));
+        listed.then(|| found.map(|(_, object)| Arc::clone(object)).collect())
     }
 
     /// One object.
@@ -218,6 +216,7 @@ where
                     let mut all = self.objects.lock();
                     all.retain(|key, _| !ours(&key.0) || named.contains(key));
                     drop(all);
+                    self.listed.lock().insert(namespace.as_deref());
                     self.changes.notify(None);
                 }
                 watcher::Event::Apply(object) => self.put(object),

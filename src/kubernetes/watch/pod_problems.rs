@@ -27,9 +27,7 @@ pub(crate) fn of(pod: &Pod) -> Option<String> {
              node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
         ));
     }
-    let placed = status.conditions.iter().flatten().find(|condition| condition.type_ == "PodScheduled");
-    let homeless = placed.filter(|placed| placed.status == "False");
-    if let Some(condition) = homeless {
+    if let Some(condition) = unscheduled(pod) {
         let why = condition.message.as_deref().or(condition.reason.as_deref()).unwrap_or("no node takes it");
         // An ordinal may be used again in another zone, and its claim outlives the member.
         let bound = why.contains("volume node affinity") || why.contains("PersistentVolume's node affinity");
@@ -43,6 +41,12 @@ pub(crate) fn of(pod: &Pod) -> Option<String> {
     }
     let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
     containers.into_iter().find_map(stuck).map(|why| format!("pod {name}: {why}"))
+}
+
+/// The verdict of the scheduler, if it has found no node for a pod.
+pub(crate) fn unscheduled(pod: &Pod) -> Option<&PodCondition> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|condition| condition.type_ == "PodScheduled" && condition.status == "False")
 }
 
 /// Kubernetes deletes the pods of a lost node after five minutes, but they stay until the node reports their end.
@@ -72,7 +76,7 @@ pub(crate) fn termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
 const DEFERRED_S: i64 = 300;
 
 /// Whether a pod gets its new resources only on another node.
-pub(super) fn lacks_room(pod: &Pod, now_s: u64) -> bool {
+pub(crate) fn lacks_room(pod: &Pod, now_s: u64) -> bool {
     let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.filter(|one| one.type_ == crate::names::RESIZE_PENDING && one.status == "True").any(
         |pending| {

@@ -16,8 +16,8 @@ use quorate_api::config::Kubernetes;
 use quorate_core::id::Digest;
 use tokio::sync::watch;
 
-use super::healing::Healing;
 use super::index::PAGE;
+use super::objects::ObjectCache;
 use crate::names::{self, RECORD_KEY};
 use crate::watch::events_of;
 
@@ -156,12 +156,12 @@ impl RecordWatch {
     }
 
     /// Watches the records in the configured namespaces until dropped.
-    pub(crate) async fn follow(&self, client: &Client, section: &Kubernetes, healing: &Healing) {
+    pub(crate) async fn follow(&self, client: &Client, section: &Kubernetes, objects: &ObjectCache) {
         let apis = crate::client::apis::<Secret>(client, section).into_iter();
-        futures::future::join_all(apis.map(|(namespace, api)| self.one(namespace, api, healing))).await;
+        futures::future::join_all(apis.map(|(namespace, api)| self.one(namespace, api, objects))).await;
     }
 
-    async fn one(&self, namespace: Option<String>, api: Api<Secret>, healing: &Healing) {
+    async fn one(&self, namespace: Option<String>, api: Api<Secret>, objects: &ObjectCache) {
         let records = format!("{}={},{}=record", names::MANAGED_BY, names::QUORATE, names::KIND);
         let config = watcher::Config::default().labels(&records).page_size(PAGE);
         let mut events = events_of(api, config, "the deletion of a record is noticed only at the next write");
@@ -170,7 +170,7 @@ impl RecordWatch {
                 watcher::Event::Init => self.list_begins(namespace.as_deref()),
                 watcher::Event::InitApply(secret) => {
                     if self.applied(&secret, true) {
-                        healing.record_deleted(object_key(&secret), &federation(&secret));
+                        objects.record_deleted(&object_key(&secret).0, &federation(&secret));
                     }
                 }
                 watcher::Event::Apply(secret) => {
@@ -178,11 +178,11 @@ impl RecordWatch {
                 }
                 watcher::Event::Delete(secret) => {
                     self.deleted(&secret);
-                    healing.record_deleted(object_key(&secret), &federation(&secret));
+                    objects.record_deleted(&object_key(&secret).0, &federation(&secret));
                 }
                 watcher::Event::InitDone => {
                     for (place, federation) in self.list_ends(namespace.as_deref()) {
-                        healing.record_deleted(place, &federation);
+                        objects.record_deleted(&place.0, &federation);
                     }
                 }
             }

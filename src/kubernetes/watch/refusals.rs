@@ -34,9 +34,11 @@ impl Refusals {
         Self { all: Arc::default(), changes }
     }
 
-    /// Why the pod of this StatefulSet was refused.
-    pub(crate) fn of(&self, namespace: &str, set: &str) -> Option<String> {
-        self.all.lock().get(&(namespace.to_owned(), set.to_owned())).map(|refusal| refusal.message.clone())
+    /// The StatefulSets with a prefix whose pods were refused, each with the cause.
+    pub(crate) fn named(&self, namespace: &str, prefix: &str) -> Vec<(String, String)> {
+        let all = self.all.lock();
+        let found = all.iter().filter(|((of, set), _)| of == namespace && set.starts_with(prefix));
+        found.map(|((_, set), refusal)| (set.clone(), refusal.message.clone())).collect()
     }
 
     /// Forgets the refusal, because the pod exists now.
@@ -90,6 +92,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    impl Refusals {
+        fn of(&self, namespace: &str, set: &str) -> Option<String> {
+            self.named(namespace, set).pop().map(|(_, why)| why)
+        }
+    }
 
     fn event(set: &str, message: &str) -> Event {
         let about = json!({"kind": "StatefulSet", "namespace": "etcd", "name": set});

@@ -1,12 +1,8 @@
 //! Chooses the image of a member's etcd.
 
-use k8s_openapi::api::core::v1::Secret;
-use kube::ResourceExt as _;
 use quorate_agent::fault::Fault;
 use quorate_api::config::Kubernetes;
 use quorate_core::federation::spec::DEFAULT_VERSION;
-
-use crate::names;
 
 /// The image of a version at this site.
 pub(crate) fn found(section: &Kubernetes, version: &str) -> Result<String, Fault> {
@@ -27,12 +23,10 @@ pub(crate) fn choose<'a>(
     section: &Kubernetes,
     granted: Option<&'a str>,
     running: Option<&str>,
-    secret: &'a Secret,
+    (last_image, last): (Option<&str>, Option<&'a str>),
     desired: Option<&'a str>,
 ) -> Result<(String, Option<&'a str>), Fault> {
-    let noted = |name| secret.annotations().get(name).map(String::as_str);
-    let last = noted(names::LAST_VERSION);
-    match (granted, running, noted(names::LAST_IMAGE)) {
+    match (granted, running, last_image) {
         (None, Some(image), _) => Ok((image.to_owned(), last)),
         (None, None, Some(image)) => {
             Ok((last.and_then(|version| section.etcd_image(version)).unwrap_or(image).to_owned(), last))
@@ -54,16 +48,17 @@ mod tests {
             kubernetes: {namespace: quorate, image: new.test/quorate:1, \
             etcdImages: {'3.5': new.test/etcd:3.5, '3.6': new.test/etcd:3.6}}";
         let section = quorate_api::config::parse(config).unwrap().kubernetes.unwrap();
-        let chosen = |granted, running, notes: &[(&str, &str)]| {
-            let mut secret = Secret::default();
-            secret.annotations_mut().extend(notes.iter().map(|&(name, text)| (name.into(), text.into())));
-            choose(&section, granted, running, &secret, Some("3.6")).unwrap().0
-        };
-        let slept = [(names::LAST_IMAGE, "old.test/etcd:3.5"), (names::LAST_VERSION, "3.5")];
-        assert_eq!(chosen(None, None, &slept), "new.test/etcd:3.5");
-        assert_eq!(chosen(None, None, &slept[..1]), "old.test/etcd:3.5", "an earlier agent noted no version");
-        assert_eq!(chosen(None, Some("old.test/etcd:3.5"), &slept), "old.test/etcd:3.5");
-        assert_eq!(chosen(Some("3.6"), Some("old.test/etcd:3.5"), &slept), "new.test/etcd:3.6");
-        assert_eq!(chosen(None, None, &[]), "new.test/etcd:3.6");
+        let chosen =
+            |granted, running, noted| choose(&section, granted, running, noted, Some("3.6")).unwrap().0;
+        let slept = (Some("old.test/etcd:3.5"), Some("3.5"));
+        assert_eq!(chosen(None, None, slept), "new.test/etcd:3.5");
+        assert_eq!(
+            chosen(None, None, (slept.0, None)),
+            "old.test/etcd:3.5",
+            "an earlier agent noted no version"
+        );
+        assert_eq!(chosen(None, Some("old.test/etcd:3.5"), slept), "old.test/etcd:3.5");
+        assert_eq!(chosen(Some("3.6"), Some("old.test/etcd:3.5"), slept), "new.test/etcd:3.6");
+        assert_eq!(chosen(None, None, (None, None)), "new.test/etcd:3.6");
     }
 }

@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# histories.sh COUNT [FIRST_SEED]: histories of accidents in the model of Kubernetes (src/kubernetes/model). A long run is
+# worth the minutes that an optimised model takes to compile.
+# shellcheck source=e2e/stack/lib.sh
+source "$(dirname "$0")/lib.sh"
+cd "$root"
+
+[[ ${1:-} =~ ^[0-9]+$ && ${2:-0} =~ ^[0-9]+$ ]] || die "usage: histories.sh COUNT [FIRST_SEED]"
+"$stack/setup.sh" build >&2
+profile=()
+for setting in opt-level=2 codegen-units=2 incremental=false debug=false debug-assertions=false; do
+  (($1 < 1000)) || profile+=(--config "profile.dev.package.quorate-kubernetes.$setting")
+done
+QUORATE_HISTORIES=$1 QUORATE_SEED=${2:-0} cargo test "${profile[@]}" --quiet --package quorate-kubernetes --lib -- \
+  --no-capture model::histories::every_history | grep -v '^\.\?$\|^running 1 test\|^test result: ok'
