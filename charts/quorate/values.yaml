@@ -178,6 +178,10 @@ members:
       memory: 256Mi
     limits:
       memory: 1Gi
+  # -- How long a member waits for a deleted node that has its local volume. Then the agent deletes the claim, and the member is
+  # replaced on a new volume. A node that exists is waited for without a limit. `0s` turns this off, and takes away the
+  # permission to delete claims.
+  replaceStrandedAfter: 10m
   # -- Whether the agent creates a NetworkPolicy for the members of each federation.
   networkPolicy: false
   # -- Whether Cluster Autoscaler and Karpenter may drain nodes with members: in turns of 30 minutes one member of the whole federation
@@ -284,8 +288,8 @@ gardener:
 scope: Cluster
 # -- The namespaces with scope Namespaces. They must exist.
 namespaces: []
-# -- Whether this is OpenShift, which requires two more permissions: writing EndpointSlices manually, and setting finalizers on
-# owners. The pods need an SCC that admits uid 65532, such as nonroot-v2.
+# -- Whether this is OpenShift, which requires a permission to write EndpointSlices manually.
+# The pods need an SCC that admits uid 65532, such as nonroot-v2.
 openshift: false
 
 # A ValidatingAdmissionPolicy against accidental changes and deletions of the agent's objects. To change one on purpose, first

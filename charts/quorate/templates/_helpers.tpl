@@ -62,6 +62,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 {{- end }}
 
+{{/* The annotations of the gateway, as YAML. It outlives its release, because raft between the clusters needs it. */}}
+{{- define "quorate.kept" -}}
+helm.sh/resource-policy: keep
+{{- if .Values.gardener.enabled }}
+resources.gardener.cloud/keep-object: "true"
+{{- end }}
+{{- end }}
+
 {{- define "quorate.serviceAccount" -}}
 {{- if .Values.serviceAccount.create }}
 {{- default (include "quorate.fullname" .) .Values.serviceAccount.name }}
@@ -276,6 +284,9 @@ kubernetes:
     gateway: {{ ternary (pick $.Values.mesh.gateway "parentRef" "routeVersion") dict (eq . "routes") | toJson }}
     {{- end }}
   nodes: {{ include "quorate.nodes" . | default false }}
+  {{- if ne (.Values.members.replaceStrandedAfter | default "10m") "10m" }}
+  replaceStrandedAfter: {{ .Values.members.replaceStrandedAfter | quote }}
+  {{- end }}
   {{- if .Values.members.autoscaling }}
   autoscaling: true
   {{- end }}
@@ -355,12 +366,6 @@ and nothing that the agent does not use: `make e2e-kubernetes` compares both wit
 - apiGroups: [quorate.dev]
   resources: [etcdsnapshots/status, etcdusers/status]
   verbs: [patch]
-{{- if .Values.openshift }}
-# OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).
-- apiGroups: [quorate.dev]
-  resources: [federatedetcds/finalizers]
-  verbs: [update]
-{{- end }}
 {{- if .Values.gardener.enabled }}
 - apiGroups: [quorate.dev]
   resources: [federatedetcds]
@@ -397,7 +402,7 @@ and nothing that the agent does not use: `make e2e-kubernetes` compares both wit
 {{- end }}
 - apiGroups: [apps]
   resources: [statefulsets]
-  verbs: [get, list, watch, create, patch, delete]
+  verbs: [{{ if .Values.gardener.enabled }}get, {{ end }}list, watch, create, patch, delete]
 - apiGroups: [batch]
   resources: [jobs]
   # One runs the image of another version of etcd before any member gets it, another one restores a backup.
@@ -411,8 +416,8 @@ and nothing that the agent does not use: `make e2e-kubernetes` compares both wit
   verbs: [get, list, watch, create, update, patch, delete]
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
-  # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
-  verbs: [get, list, patch]
+  # patch: a volume grows; delete: only the claim of a volume whose node was deleted
+  verbs: [get, list, patch{{ if regexMatch "[1-9]" (.Values.members.replaceStrandedAfter | default "10m") }}, delete{{ end }}]
 - apiGroups: [""]
   resources: [pods]
   # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
@@ -438,13 +443,12 @@ and nothing that the agent does not use: `make e2e-kubernetes` compares both wit
 {{- if .Values.members.networkPolicy }}
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
-  verbs: [list, watch, create, patch]
+  verbs: [list, watch, create, patch, delete]
 {{- end }}
 {{- if eq (include "quorate.gateway" .) "routes" }}
 - apiGroups: [gateway.networking.k8s.io]
   resources: [tlsroutes]
-  # Each is deleted with the Service that it leads to.
-  verbs: [list, watch, create, patch]
+  verbs: [list, watch, create, patch, delete]
 {{- end }}
 - apiGroups: [events.k8s.io]
   resources: [events]

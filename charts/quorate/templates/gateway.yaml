@@ -3,7 +3,10 @@
 {{- $gateway := .Values.mesh.gateway }}
 {{- $selector := include "quorate.gatewaySelector" . }}
 {{- $watch := include "quorate.watch" . | fromJsonArray }}
-{{ include "quorate.service" (dict "name" $name "component" "gateway" "service" $gateway.service "root" .) }}
+{{- /* All but the budget outlive the release. The gateway takes the end of the budget for that of the release. */}}
+{{- $kept := merge (include "quorate.kept" . | fromYaml) (.Values.commonAnnotations | default dict) }}
+{{- $service := merge (dict "annotations" (include "quorate.kept" . | fromYaml)) (deepCopy $gateway.service) }}
+{{ include "quorate.service" (dict "name" $name "component" "gateway" "service" $service "root" .) }}
   selector:
     {{- $selector | nindent 4 }}
 ---
@@ -13,7 +16,8 @@ kind: Deployment
 metadata:
   name: {{ $name }}
   namespace: {{ include "quorate.namespace" . }}
-  {{- include "quorate.annotations" $ }}
+  annotations:
+    {{- toYaml $kept | nindent 4 }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
     app.kubernetes.io/component: gateway
@@ -55,6 +59,7 @@ spec:
             - gateway
             - --agent-name={{ include "quorate.agentName" . }}
             - --agent={{ include "quorate.fullname" . }}.{{ include "quorate.namespace" . }}.svc:8443
+            - --retire={{ $name }}
             {{- range $watch }}
             - --namespace={{ . }}
             {{- end }}
@@ -120,7 +125,8 @@ kind: NetworkPolicy
 metadata:
   name: {{ $name }}
   namespace: {{ include "quorate.namespace" . }}
-  {{- include "quorate.annotations" $ }}
+  annotations:
+    {{- toYaml $kept | nindent 4 }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
     app.kubernetes.io/component: gateway
@@ -160,12 +166,43 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   namespace: {{ include "quorate.namespace" . }}
-  {{- include "quorate.annotations" $ }}
+  annotations:
+    {{- toYaml $kept | nindent 4 }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
     app.kubernetes.io/component: gateway
 automountServiceAccountToken: false
 {{- if .Values.rbac.create }}
+---
+# To delete itself after its release, once no member needs it
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-retire
+  namespace: {{ include "quorate.namespace" . }}
+  annotations:
+    {{- toYaml $kept | nindent 4 }}
+  labels:
+    {{- include "quorate.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: gateway
+rules:
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [{{ $name }}], verbs: [get]}
+  - {apiGroups: [""], resources: [services], resourceNames: [{{ $name }}], verbs: [delete]}
+  - {apiGroups: [apps], resources: [deployments], resourceNames: [{{ $name }}], verbs: [delete]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-retire
+  namespace: {{ include "quorate.namespace" . }}
+  annotations:
+    {{- toYaml $kept | nindent 4 }}
+  labels:
+    {{- include "quorate.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: gateway
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-retire}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ include "quorate.namespace" $ }}}
 {{- $kind := ternary "ClusterRole" "Role" (empty $watch) }}
 {{- $role := printf "%s-gateway" (include "quorate.clusterwide" .) }}
 {{- range $namespace := $watch | default (list "") }}
@@ -177,7 +214,8 @@ metadata:
   {{- with $namespace }}
   namespace: {{ . }}
   {{- end }}
-  {{- include "quorate.annotations" $ }}
+  annotations:
+    {{- toYaml $kept | nindent 4 }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
     app.kubernetes.io/component: gateway
@@ -193,7 +231,8 @@ metadata:
   {{- with $namespace }}
   namespace: {{ . }}
   {{- end }}
-  {{- include "quorate.annotations" $ }}
+  annotations:
+    {{- toYaml $kept | nindent 4 }}
   labels:
     {{- include "quorate.labels" $ | nindent 4 }}
     app.kubernetes.io/component: gateway

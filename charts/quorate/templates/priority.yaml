@@ -5,7 +5,12 @@ kind: ResourceQuota
 metadata:
   name: {{ include "quorate.fullname" . }}-priority
   namespace: {{ include "quorate.namespace" . }}
+  {{- if eq (include "quorate.gateway" .) "replicas" }}
+  annotations:
+    {{- merge (include "quorate.kept" . | fromYaml) (.Values.commonAnnotations | default dict) | toYaml | nindent 4 }}
+  {{- else }}
   {{- include "quorate.annotations" . }}
+  {{- end }}
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:

@@ -117,7 +117,7 @@ subjects:
 {{- if include "quorate.nodes" . }}
 ---
 # To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
-# quorate.dev/leave=true before you drain their node.
+# quorate.dev/prepare-eviction=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -129,6 +129,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  # The node to which the volume of a pending member is bound
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -5,6 +5,8 @@ kind: NetworkPolicy
 metadata:
   name: quorate-gateway
   namespace: quorate-system
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
@@ -181,6 +183,8 @@ kind: ServiceAccount
 metadata:
   name: quorate-gateway
   namespace: quorate-system
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
@@ -284,6 +288,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: quorate-system-quorate-gateway
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
@@ -325,7 +331,7 @@ rules:
     verbs: [patch]
   - apiGroups: [apps]
     resources: [statefulsets]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     # One runs the image of another version of etcd before any member gets it, another one restores a backup.
@@ -339,8 +345,8 @@ rules:
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
-    verbs: [get, list, patch]
+    # patch: a volume grows; delete: only the claim of a volume whose node was deleted
+    verbs: [get, list, patch, delete]
   - apiGroups: [""]
     resources: [pods]
     # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
@@ -368,7 +374,7 @@ rules:
 ---
 # Source: quorate/templates/rbac.yaml
 # To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
-# quorate.dev/leave=true before you drain their node.
+# quorate.dev/prepare-eviction=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -384,12 +390,18 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  # The node to which the volume of a pending member is bound
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
 ---
 # Source: quorate/templates/gateway.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-gateway
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
@@ -443,6 +455,28 @@ subjects:
   - kind: ServiceAccount
     name: quorate
     namespace: quorate-system
+---
+# Source: quorate/templates/gateway.yaml
+# To delete itself after its release, once no member needs it
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: quorate-gateway-retire
+  namespace: quorate-system
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: gateway
+rules:
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [quorate-gateway], verbs: [get]}
+  - {apiGroups: [""], resources: [services], resourceNames: [quorate-gateway], verbs: [delete]}
+  - {apiGroups: [apps], resources: [deployments], resourceNames: [quorate-gateway], verbs: [delete]}
 ---
 # Source: quorate/templates/rbac.yaml
 # In the release's own namespace, for every scope: leader election, trust and the mesh Service.
@@ -501,6 +535,26 @@ rules:
     resourceNames: [quorate]
     verbs: [patch]
 ---
+# Source: quorate/templates/gateway.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: quorate-gateway-retire
+  namespace: quorate-system
+  annotations:
+    helm.sh/resource-policy: keep
+  labels:
+    helm.sh/chart: quorate-0.3.0
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: quorate
+    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/part-of: quorate
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: gateway
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: quorate-gateway-retire}
+subjects:
+  - {kind: ServiceAccount, name: quorate-gateway, namespace: quorate-system}
+---
 # Source: quorate/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -537,6 +591,8 @@ metadata:
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway
+  annotations:
+    helm.sh/resource-policy: keep
 spec:
   type: NodePort
   # Another cluster may prefer the other address family.
@@ -609,6 +665,8 @@ kind: Deployment
 metadata:
   name: quorate-gateway
   namespace: quorate-system
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     helm.sh/chart: quorate-0.3.0
     app.kubernetes.io/name: quorate
@@ -656,6 +714,7 @@ spec:
             - gateway
             - --agent-name=agent.east.quorate.test
             - --agent=quorate.quorate-system.svc:8443
+            - --retire=quorate-gateway
             - --source=192.0.2.0/24
           ports:
             - name: mesh

@@ -194,6 +194,7 @@ data:
         labels: {"team":"platform"}
         loadBalancerSourceRanges: ["198.51.100.0/24"]
       nodes: true
+      replaceStrandedAfter: "0s"
       autoscaling: true
       verticalAutoscaling: true
       trust: /etc/quorate-trust
@@ -1040,10 +1041,6 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [etcdsnapshots/status, etcdusers/status]
     verbs: [patch]
-  # OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).
-  - apiGroups: [quorate.dev]
-    resources: [federatedetcds/finalizers]
-    verbs: [update]
   - apiGroups: [quorate.dev]
     resources: [federatedetcds]
     # delete: an adoption is aborted
@@ -1090,7 +1087,7 @@ rules:
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
+    # patch: a volume grows; delete: only the claim of a volume whose node was deleted
     verbs: [get, list, patch]
   - apiGroups: [""]
     resources: [pods]
@@ -1122,7 +1119,7 @@ rules:
 ---
 # Source: quorate/templates/rbac.yaml
 # To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
-# quorate.dev/leave=true before you drain their node.
+# quorate.dev/prepare-eviction=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -1141,6 +1138,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  # The node to which the volume of a pending member is bound
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
 ---
 # Source: quorate/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1369,7 +1370,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: fd864f9cda02582a65c6732c2304c28c109cb464f309c74eb5c32819ded6b9f1
+        checksum/config: 61d485a5681b5cb80d133173fbcc6b315ac2e7f67ddb3d3bc53e9d29f63f4764
         example.com/owner: platform
       labels:
         helm.sh/chart: quorate-0.3.0

@@ -130,7 +130,7 @@ rules:
     verbs: [patch]
   - apiGroups: [apps]
     resources: [statefulsets]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     # One runs the image of another version of etcd before any member gets it, another one restores a backup.
@@ -144,8 +144,8 @@ rules:
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
-    verbs: [get, list, patch]
+    # patch: a volume grows; delete: only the claim of a volume whose node was deleted
+    verbs: [get, list, patch, delete]
   - apiGroups: [""]
     resources: [pods]
     # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
@@ -173,7 +173,7 @@ rules:
 ---
 # Source: quorate/templates/rbac.yaml
 # To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
-# quorate.dev/leave=true before you drain their node.
+# quorate.dev/prepare-eviction=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -189,6 +189,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  # The node to which the volume of a pending member is bound
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
 ---
 # Source: quorate/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -111,7 +111,7 @@ data:
 ---
 # Source: quorate/templates/rbac.yaml
 # To detect drained nodes, and for the addresses of members behind node ports. Without it, annotate the pods of members with
-# quorate.dev/leave=true before you drain their node.
+# quorate.dev/prepare-eviction=true before you drain their node.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -127,6 +127,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
+  # The node to which the volume of a pending member is bound
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [get]
 ---
 # Source: quorate/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -231,13 +235,9 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [etcdsnapshots/status, etcdusers/status]
     verbs: [patch]
-  # OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).
-  - apiGroups: [quorate.dev]
-    resources: [federatedetcds/finalizers]
-    verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     # One runs the image of another version of etcd before any member gets it, another one restores a backup.
@@ -251,8 +251,8 @@ rules:
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
-    verbs: [get, list, patch]
+    # patch: a volume grows; delete: only the claim of a volume whose node was deleted
+    verbs: [get, list, patch, delete]
   - apiGroups: [""]
     resources: [pods]
     # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
@@ -275,7 +275,7 @@ rules:
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
-    verbs: [list, watch, create, patch]
+    verbs: [list, watch, create, patch, delete]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
@@ -311,13 +311,9 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [etcdsnapshots/status, etcdusers/status]
     verbs: [patch]
-  # OpenShift requires this for owner references that block a deletion (OwnerReferencesPermissionEnforcement).
-  - apiGroups: [quorate.dev]
-    resources: [federatedetcds/finalizers]
-    verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     # One runs the image of another version of etcd before any member gets it, another one restores a backup.
@@ -331,8 +327,8 @@ rules:
     verbs: [get, list, watch, create, update, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    # StatefulSets create them, and an agent never deletes data; patch: a volume grows.
-    verbs: [get, list, patch]
+    # patch: a volume grows; delete: only the claim of a volume whose node was deleted
+    verbs: [get, list, patch, delete]
   - apiGroups: [""]
     resources: [pods]
     # patch: an annotation that makes the kubelet sync a changed Secret immediately; delete: a planned restart
@@ -355,7 +351,7 @@ rules:
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
-    verbs: [list, watch, create, patch]
+    verbs: [list, watch, create, patch, delete]
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]

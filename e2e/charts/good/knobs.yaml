@@ -30,6 +30,7 @@ mesh:
     loadBalancerSourceRanges: [198.51.100.0/24]
     externalTrafficPolicy: Cluster
 members:
+  replaceStrandedAfter: 0s
   etcdImages:
     "3.5": ghcr.io/example/etcd:3.5
     "3.6": ghcr.io/example/etcd:3.6
