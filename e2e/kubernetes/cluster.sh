@@ -5,7 +5,7 @@
 # cluster.sh start NAME [apiserver]   switches them on again
 # cluster.sh cut NAME                 drops all traffic between it and the other clusters; this machine still reaches it
 # cluster.sh mend NAME                reverts `cut`
-# cluster.sh repair NAME              reverts `stop` and `cut`, and lets its nodes take pods again
+# cluster.sh repair NAME              reverts `stop` and `cut`, and lets all its nodes take pods again
 # cluster.sh load NAME ARCHIVE...     loads image archives (image.sh) into its nodes
 # Every file of the cluster is in $QUORATE_KUBERNETES_DIR/NAME (default: /tmp/quorate-kubernetes/NAME), its kubeconfig
 # is admin.kubeconfig there; $QUORATE_KUBERNETES_DIR/kubeconfig has a context for each cluster. Images come from
@@ -352,6 +352,11 @@ repair() {
   running "$dir/pids/etcd" || switch_on
   running "$dir/pids/apiserver" || apiserver_up
   mend
+  # A kubelet registers its deleted node only when it starts.
+  if (($(kubectl get nodes -o name | wc -l) < nodes)); then
+    "$0" stop "$name"
+    "$0" start "$name"
+  fi
   local node
   for node in $(kubectl get nodes -o 'jsonpath={.items[?(@.spec.taints)].metadata.name}'); do
     kubectl patch node "$node" --type=merge -p '{"spec":{"unschedulable":null,"taints":null}}' >/dev/null

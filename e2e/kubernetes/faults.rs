@@ -14,10 +14,15 @@ pub(crate) async fn lose(cluster: &Cluster) -> Result<()> {
     cluster.kubectl(&["delete", "pod", "-n", namespace(), &pod]).await.map(drop)
 }
 
+/// The name of the node of a pod.
+pub(crate) async fn node_of(cluster: &Cluster, pod: &str) -> Result<String> {
+    let pod = cluster.get(namespace(), "pod", pod).await?.context("no pod")?;
+    Ok(pod["spec"]["nodeName"].as_str().context("no node")?.to_owned())
+}
+
 /// Drains the node of a pod as an operator does, and uncordons it.
 pub(crate) async fn drain(cluster: &Cluster, pod: &str) -> Result<()> {
-    let pod = cluster.get(namespace(), "pod", pod).await?.context("no pod")?;
-    let node = pod["spec"]["nodeName"].as_str().context("no node")?;
+    let node = &*node_of(cluster, pod).await?;
     let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=300s"];
     let drained = cluster.kubectl(&[&["drain", node][..], &flags].concat()).await;
     cluster.kubectl(&["uncordon", node]).await?;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # images.sh [--out FOLDER] [IMAGE...]: writes the image archives that a cluster here needs (default: all of them, into
 # target/images) and prints the path of each. Images: quorate etcd-3.5 etcd-3.6 etcd-3.7 pause coredns gofakes3
-# kube-apiserver; and only on request released, the quorate of version 0.2.
+# kube-apiserver; and only on request released, the quorate of version 0.2, and 0.3.
 # An archive whose input did not change stays as it is. QUORATE_PROFILE=dev builds quorate faster and with crash points,
 # as the suites run it. `ctr images import` reads these archives, as does any tool that copies them to a registry.
 # shellcheck source=e2e/stack/lib.sh
@@ -72,6 +72,10 @@ for what in "$@"; do
       program=$("$stack/released.sh" 472be08)
       image released quorate.test/quorate:released --user 65532:65532 /quorate "$program=/quorate"
       ;;
+    0.3)
+      program=$("$stack/released.sh" fdb67fe7)
+      image 0.3 quorate.test/quorate:0.3 --user 65532:65532 /quorate "$program=/quorate"
+      ;;
     etcd-*)
       # The programs have the same paths as in the upstream image, so that another image needs no other path.
       folder=$("$stack/etcd.sh" --tools "${what#etcd-}")
@@ -92,6 +96,6 @@ for what in "$@"; do
       folder=${QUORATE_KUBERNETES_BIN:-$("$stack/build.sh" kubernetes)}
       image "$what" "quorate.test/$what:1" --user 65532:65532 "/$what" "$folder/$what=/$what"
       ;;
-    *) die "no image $what; there are: quorate released etcd-3.5 etcd-3.6 etcd-3.7 pause coredns gofakes3 kube-apiserver" ;;
+    *) die "no image $what; there are: quorate released 0.3 etcd-3.5 etcd-3.6 etcd-3.7 pause coredns gofakes3 kube-apiserver" ;;
   esac
 done

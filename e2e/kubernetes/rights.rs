@@ -24,6 +24,13 @@ pub(crate) const USED_ELSEWHERE: &[(&str, &str)] = &[
     ("patch quorate.dev/etcdusers/status", "users::have_access_as_long_as_their_objects_exist"),
     ("delete discovery.k8s.io/endpointslices", "cilium::every_port_has_a_backend_after_each_change"),
     ("patch policy/poddisruptionbudgets", "disruptions::a_node_is_drained"),
+    ("get /persistentvolumes", "accidents::a_member_whose_node_is_deleted_is_replaced"),
+    ("delete /persistentvolumeclaims", "accidents::a_member_whose_node_is_deleted_is_replaced"),
+    (
+        "get policy/poddisruptionbudgets",
+        "accidents::the_gateways_outlive_the_release_while_members_need_them",
+    ),
+    ("delete apps/deployments", "accidents::the_gateways_outlive_the_release_while_members_need_them"),
     ("list /limitranges", "maintenance::members_grow_in_place_and_shrink_by_a_restart"),
     ("patch /persistentvolumeclaims", "changes::a_volume_grows"),
     ("patch /pods/resize", "maintenance::members_grow_in_place_and_shrink_by_a_restart"),

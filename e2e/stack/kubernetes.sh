@@ -59,10 +59,12 @@ finish_all() {
 trap finish_all EXIT
 trap 'exit 130' HUP INT TERM
 
-needs_release() { grep -q '::of_the_last_release' <<<"$names"; }
+releases=()
+! grep -q '::of_the_last_release' <<<"$names" || releases+=(released)
+! grep -q '_of_0_3_' <<<"$names" || releases+=(0.3)
 clusters() {
-  local cluster images=$target/images
-  ! needs_release || "$here/images.sh" released >/dev/null
+  local cluster release images=$target/images
+  [[ ${#releases[@]} -eq 0 ]] || "$here/images.sh" "${releases[@]}" >/dev/null
   "$here/images.sh" >/dev/null
   if [[ -n ${QUORATE_DIST:-} ]]; then
     rm -rf "$QUORATE_DIST.images" && mkdir "$QUORATE_DIST.images"
@@ -80,7 +82,9 @@ clusters() {
       die "kubernetes: other clusters than east, west:2 and north:3 are up; make kubernetes-down stops them"
     say "kubernetes: using the clusters that are up"
     for cluster in east west north; do
-      ! needs_release || "$here/cluster.sh" load "$cluster" "$images/released.tar"
+      for release in "${releases[@]}"; do
+        "$here/cluster.sh" load "$cluster" "$images/$release.tar"
+      done
       [[ $(cat "$run/east/build" 2>/dev/null) != "$QUORATE_BUILD" ]] || continue
       "$here/cluster.sh" repair "$cluster"
       "$here/cluster.sh" load "$cluster" "$images/quorate.tar"

@@ -7,7 +7,7 @@ use futures::future::{FutureExt as _, LocalBoxFuture};
 use serde_json::json;
 
 use crate::case::{Case, Measured};
-use crate::cluster::{Cluster, SYSTEM, admission_policy, namespace, until};
+use crate::cluster::{Cluster, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::writes::Writes;
 
@@ -20,10 +20,6 @@ pub(crate) const CASES: &[Case] = &[
     Case::shared("deletion::deleted_in_one_cluster_it_goes_on", drift),
     Case::shared("deletion::let_go_it_goes_on_and_is_taken_up_again", let_go),
     Case::shared("deletion::deleted_everywhere_and_applied_again_it_has_its_data", again),
-    // The replicas of a gateway belong to the release, so this does not hold behind them.
-    Case::alone("deletion::uninstalled_agents_leave_etcd_and_data_alone", uninstall)
-        .on_node_ports()
-        .loses_rights(),
 ];
 
 async fn delete(cluster: &Cluster, name: &str) -> Result<()> {
@@ -63,7 +59,7 @@ fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let uid = mesh::status(&east[0], "orphan").await?["uid"].clone();
         let annotate = ["annotate", "federatedetcd", "orphan", "-n", namespace(), "quorate.dev/orphan=true"];
         east[0].kubectl(&annotate).await?;
-        delete_against_a_policy(&east[0], "orphan").await?;
+        east[0].kubectl(&["delete", "federatedetcd", "orphan", "-n", namespace(), "--timeout=60s"]).await?;
         // Objects with an owner would be deleted within seconds.
         tokio::time::sleep(Duration::from_secs(10)).await;
         writes.go_on().await?;
@@ -75,38 +71,6 @@ fn let_go(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         Ok(measured)
     }
     .boxed_local()
-}
-
-/// Deletes a federation while a policy demands that StatefulSets have owners. It goes as soon as the policy does.
-async fn delete_against_a_policy(cluster: &Cluster, name: &str) -> Result<()> {
-    let sets = json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["statefulsets"]});
-    let rule = format!("request.namespace != '{}' || has(object.metadata.ownerReferences)", namespace());
-    cluster.apply(&admission_policy(&sets, &rule)).await?;
-    let (set, patch) =
-        (format!("statefulset/{name}-east-0"), r#"--patch={"metadata":{"ownerReferences":null}}"#);
-    // The policy of the chart refuses every other user.
-    let agent = format!("--as=system:serviceaccount:{SYSTEM}:quorate");
-    let attempt = ["patch", &set, "-n", namespace(), "--type=merge", patch, "--dry-run=server", &agent];
-    until("the effect of the policy", SOON, async || match cluster.kubectl(&attempt).await {
-        Err(error) if format!("{error:#}").contains(&rule) => Ok(Some(())),
-        other => other.map(|_| None),
-    })
-    .await?;
-    delete(cluster, name).await?;
-    until("the reason OrphanFailed", SOON, async || {
-        Ok(mesh::status(cluster, name).await?["conditions"]
-            .to_string()
-            .contains("OrphanFailed")
-            .then_some(()))
-    })
-    .await?;
-    cluster
-        .kubectl(&["delete", "validatingadmissionpolicybinding,validatingadmissionpolicy", namespace()])
-        .await?;
-    cluster
-        .kubectl(&["wait", "--for=delete", "federatedetcd", name, "-n", namespace(), "--timeout=60s"])
-        .await
-        .map(drop)
 }
 
 fn again(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
@@ -131,23 +95,6 @@ fn again(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         ensure!(mesh::status(&clusters[0], MAIN).await?["uid"] == uid, "another etcd has taken its place");
         before.kept().await?;
         Writes::start(&clusters, MAIN).await?.kept().await
-    }
-    .boxed_local()
-}
-
-fn uninstall(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
-    async move {
-        mesh::main(&clusters).await?;
-        let writes = Writes::start(&clusters, MAIN).await?;
-        for cluster in &clusters {
-            cluster.helm(&["uninstall", "quorate", "--namespace", SYSTEM, "--wait"]).await?;
-        }
-        writes.go_on().await?;
-        for cluster in &clusters {
-            let there = cluster.get(namespace(), "pod", &mesh::pod(cluster)).await?;
-            ensure!(there.is_some(), "the member in {} ended with the agents", cluster.name);
-        }
-        writes.kept().await
     }
     .boxed_local()
 }

@@ -1,5 +1,6 @@
 //! The cases, by subject.
 
+mod accidents;
 mod admission;
 mod applications;
 mod backups;
@@ -32,6 +33,7 @@ use crate::rights::USED_ELSEWHERE;
 /// All of them.
 pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
     let files = [
+        accidents::CASES,
         admission::CASES,
         applications::CASES,
         backups::CASES,

@@ -76,12 +76,6 @@ fn released(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         let server = &clusters[0];
         let _agent = Agent::start(server)?;
         let made = apply(server).await?;
-        for (kind, _, object) in &made {
-            ensure!(
-                object["metadata"]["ownerReferences"][0].is_object(),
-                "the {kind} has no owner: {object}"
-            );
-        }
         let object = server.get(namespace(), "federatedetcd", MAIN).await?.context("no FederatedEtcd")?;
         ensure!(object["metadata"]["finalizers"][0].is_string(), "it has no finalizer: {object}");
         server
