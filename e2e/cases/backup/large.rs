@@ -81,7 +81,7 @@ fn slow(minor: Minor) -> Result<Outcome> {
         let revision = client.status().await?.header.revision;
         full.signal(Signal::CONT);
 
-        let verification = stopped(&federation, &next, "prune").await?;
+        let verification = stopped(&federation, &next, r#"{"prune""#).await?;
         federation.move_leader(&leader, &next).await?;
         federation.writes().await?;
         federation.saved().await?;
@@ -95,7 +95,7 @@ fn slow(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Stops the process of a site with this argument, once it has written 4 MiB. Backups run at a low priority,
+/// Stops the process of a site whose argument begins so, once it has written 4 MiB. Backups run at a low priority,
 /// so on a busy machine that takes long.
 async fn stopped(federation: &TestFederation, site: &str, argument: &str) -> Result<Process> {
     let written = |process: &Process| {
@@ -105,8 +105,8 @@ async fn stopped(federation: &TestFederation, site: &str, argument: &str) -> Res
     let clock = Clock::start();
     loop {
         let mut all = federation.mesh.run.processes().into_iter();
-        if let Some(process) =
-            all.find(|process| process.site == site && process.args.iter().any(|arg| arg == argument))
+        if let Some(process) = all
+            .find(|process| process.site == site && process.args.iter().any(|arg| arg.starts_with(argument)))
         {
             // Finding it again would take longer than it runs.
             while let Some(bytes) = written(&process).filter(|_| clock.elapsed() < WAIT_TIMEOUT) {
