@@ -288,7 +288,7 @@ codes! {
     OrphanFailed, None, "site {site} cannot remove the owner references from the objects of its members: {place}",
         "let the API server accept that change; the agent tries again every few seconds";
     /// The FederatedEtcd is deleted in this cluster, and not yet in all. Kubernetes cannot take that back.
-    DeletionPending, None, "the FederatedEtcd is being deleted at site {site}, and all members run until it is deleted in every cluster; to keep them, run `{place}` here and apply the object again",
+    DeletionPending, None, "the FederatedEtcd is being deleted at site {site}, and no member is stopped until it is deleted in every cluster; to keep the members, run `{place}` here and apply the object again",
         "delete it in the other clusters too, or follow the message";
     /// An object of the federation has not been as desired for ten seconds.
     ObjectNotApplied, None, "site {site} cannot keep an object of this etcd as desired: {place}",

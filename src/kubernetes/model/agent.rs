@@ -197,7 +197,11 @@ impl Local for Keys {
     fn work(self: Arc<Self>, work: Work) -> BoxFuture<'static, Result<Reply, Fault>> {
         async move {
             tokio::time::sleep(Duration::from_millis(fastrand::u64(1..10))).await;
-            if self.server.with(|state| state.fails()) {
+            let fails = self.server.with(|state| {
+                state.calls += 1;
+                state.fails()
+            });
+            if fails {
                 return Err(Fault::new("a modelled failure"));
             }
             Ok(match work {

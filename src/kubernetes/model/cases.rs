@@ -66,6 +66,14 @@ async fn a_deletion_by_mistake_is_taken_back_as_the_status_advises() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_namespace_that_ends_is_not_reported_as_a_harmless_deletion() {
+    let mut world = settled(json!({})).await;
+    world.suffer(Accident::EndNamespace).await.unwrap();
+    world.pass(30_000).await.unwrap();
+    assert_eq!((world.get(&pod()), world.unreached().as_deref()), (None, Some("NamespaceTerminating")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_release_waits_until_the_objects_of_0_3_have_no_owner() {
     let mut world = settled(json!({})).await;
     let (set, before) = (key("statefulsets", "main-east-0"), world.uid(&pod()));

@@ -1,8 +1,10 @@
 //! Seeded histories of accidents: `make histories`.
 
 use std::ops::Range;
+use std::sync::{Arc, LazyLock};
 
-use serde_json::json;
+use quorate_api::config::SiteConfig;
+use serde_json::{Value, json};
 
 use super::accidents::Accident;
 use super::specs;
@@ -11,6 +13,14 @@ use super::world::{Checked, World};
 
 /// So many run with the unit tests.
 const USUAL: u64 = 100;
+
+/// The entries of [`specs::all`], each with an agent that may read nodes.
+static SITES: LazyLock<[(&str, Arc<SiteConfig>, Value); 10]> = LazyLock::new(|| {
+    specs::all().map(|(name, mut settings, spec)| {
+        settings["nodes"] = json!(true);
+        (name, specs::config(&settings).into(), spec)
+    })
+});
 
 async fn live(world: &mut World, story: &mut Vec<(usize, String)>) -> Checked {
     world.store(|store| store.mutates = fastrand::u8(..4) == 0);
@@ -56,9 +66,8 @@ fn history(seed: u64, traced: bool) -> (Checked, String) {
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         fastrand::seed(seed);
-        let (name, mut settings, spec) = fastrand::choice(specs::all()).unwrap();
-        settings["nodes"] = json!(true);
-        let (mut world, mut story) = (World::new(&settings, spec), vec![(0, name.to_owned())]);
+        let (name, config, spec) = fastrand::choice(&*SITES).unwrap().clone();
+        let (mut world, mut story) = (World::new(config, spec), vec![(0, name.to_owned())]);
         let outcome = Box::pin(live(&mut world, &mut story)).await;
         let trace = (traced || outcome.is_err())
             .then(|| world.server.with(|state| trace(story, &state.store.journal)));

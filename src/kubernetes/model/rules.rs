@@ -7,7 +7,7 @@ use super::controller::{Federation, slot_name};
 use super::server::State;
 use super::store::{Actor, Change, is_deleting};
 
-/// More requests within [`BUSY_MS`] are a loop without a pause. A start needs less than half of them.
+/// More requests and calls within [`BUSY_MS`] are a loop without a pause. A start needs less than half of them.
 const BUSY: usize = 400;
 const BUSY_MS: u64 = 10_000;
 
@@ -21,7 +21,7 @@ pub(super) struct Rules {
     stopped: BTreeSet<String>,
     /// The nodes that never come back.
     pub(super) lost: BTreeSet<String>,
-    /// Recent times, each with the number of requests until then.
+    /// Recent times, each with the number of requests and calls until then.
     requests: VecDeque<(u64, usize)>,
 }
 
@@ -34,10 +34,10 @@ impl Rules {
         }
         self.checked = state.store.journal.len();
         self.stopped.retain(|slot| !federation.retired.contains(slot));
-        let now_ms = state.store.clock.now_ms();
-        self.requests.push_back((now_ms, state.requests.len()));
+        let (now_ms, count) = (state.store.clock.now_ms(), state.requests.len() + state.calls);
+        self.requests.push_back((now_ms, count));
         while self.requests.pop_front_if(|(at_ms, _)| *at_ms + BUSY_MS < now_ms).is_some() {}
-        if state.spins || state.requests.len() - self.requests[0].1 > BUSY {
+        if state.spins || count - self.requests[0].1 > BUSY {
             return Err(format!("the agent works without a pause: {:?}", state.requests.last()));
         }
         Ok(())

@@ -79,6 +79,8 @@ pub(super) struct State {
     pub(super) failing: u32,
     /// The requests of the agent other than watches.
     pub(super) requests: Vec<String>,
+    /// The number of its lookups, probes and issued certificates.
+    pub(super) calls: usize,
     /// The time of the last reconcile, and how many there have been at that time.
     pub(super) reconciles: (u64, u32),
     pub(super) spins: bool,
@@ -219,6 +221,7 @@ impl Server {
             lagging: None,
             failing: 0,
             requests: Vec::new(),
+            calls: 0,
             reconciles: (0, 0),
             spins: false,
         };

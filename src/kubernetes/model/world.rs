@@ -40,9 +40,8 @@ pub(super) fn federated_etcd() -> Key {
 
 impl World {
     /// With an agent, and without the `FederatedEtcd`.
-    pub(super) fn new(settings: &Value, spec: Value) -> Self {
-        let (server, config, federation) =
-            (Server::new(), Arc::new(specs::config(settings)), watch::Sender::default());
+    pub(super) fn new(config: Arc<SiteConfig>, spec: Value) -> Self {
+        let (server, federation) = (Server::new(), watch::Sender::default());
         let mut this =
             Self { server, config, federation, agent: None, spec, rules: Rules::default(), idle_at: None };
         this.store(|store| store.add_node(None));
@@ -52,7 +51,7 @@ impl World {
 
     /// With a federation that runs.
     pub(super) async fn settled(settings: &Value, spec: Value) -> Self {
-        let mut this = Self::new(settings, spec);
+        let mut this = Self::new(specs::config(settings).into(), spec);
         this.apply(&json!({}));
         this.settle().await.unwrap();
         this

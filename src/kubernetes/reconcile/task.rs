@@ -265,16 +265,15 @@ impl Task {
         });
     }
 
-    /// Passes the oldest failure to the status once it has lasted. Returns when that is, if it is not yet.
+    /// Passes the most specific failure to the status once it has lasted. Returns when that is, if it is not yet.
     fn report(&self, now_ms: u64) -> u64 {
         // Fallbacks are optional, and the last addresses stay valid.
         let shown =
             |one: &&Failure| !matches!(one.subject, Subject::Probe(_) | Subject::Failback | Subject::Dns);
-        let oldest = self
-            .failures
-            .iter()
-            .filter(shown)
-            .min_by_key(|one| (one.subject != Subject::Owners, one.since_ms));
+        let oldest =
+            self.failures.iter().filter(shown).min_by_key(|one| {
+                (one.fault.problem.is_none(), one.subject != Subject::Owners, one.since_ms)
+            });
         let report_ms = oldest.map_or(u64::MAX, |oldest| oldest.since_ms + REPORT_MS);
         self.context.cache.objects.edit(&self.federation, |objects, _| {
             let releases = objects.declared.as_ref().is_some_and(|one| one.deleting && one.orphan);

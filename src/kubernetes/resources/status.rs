@@ -135,11 +135,12 @@ impl StatusWriter {
     }
 
     fn convergence(&self, published: &Published, request: &Request) -> Convergence {
-        let failure =
-            self.cache.objects.of(&self.key).failure.clone().map(|reason| Convergence::Fault(*reason));
+        let failure = self.cache.objects.of(&self.key).failure.clone();
+        let namespace_ends = failure.as_ref().is_some_and(|reason| reason.code == Code::NamespaceTerminating);
+        let failure = failure.map(|reason| Convergence::Fault(*reason));
         match request {
             Request::Rejected(reason) => Convergence::Refused(Reason::clone(reason)),
-            Request::Deletion if !published.gone => {
+            Request::Deletion if !published.gone && !namespace_ends => {
                 let FederationKey { namespace, name } = &self.key;
                 let command =
                     format!("kubectl annotate federatedetcd {name} -n {namespace} {}=true", names::ORPHAN);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt as _;
 use quorate_api::workload::Resources;
@@ -52,9 +53,15 @@ pub(super) fn set(
     }
     // A pod reserves the larger amount of its two containers, and only etcd can be resized. Beside a LimitRange the init
     // container keeps the amounts of etcd, which the operator has chosen to fit.
-    let small = with_small_init(set.clone());
-    let find = Call::FindLimitRange { refusal: cluster.refusal(&name).map(str::to_owned), checks };
-    Some(if small == set || matches!(plan.call(&subject, find)?, Reply::Whether(true)) { set } else { small })
+    let pod = set.spec.as_mut().and_then(|spec| spec.template.spec.as_mut());
+    if let Some(init) = pod.and_then(|pod| pod.init_containers.as_mut()?.first_mut()?.resources.as_mut()) {
+        let small = for_init(init.clone());
+        let find = Call::FindLimitRange { refusal: cluster.refusal(&name).map(str::to_owned), checks };
+        if small != *init && !matches!(plan.call(&subject, find)?, Reply::Whether(true)) {
+            *init = small;
+        }
+    }
+    Some(set)
 }
 
 /// A recommendation beyond every node or a quota would keep the member down, so it goes back to what it had.
@@ -94,11 +101,8 @@ fn resources(plan: &mut Plan<'_>, common: &Common<'_>, slot: &Slot, now: &Set) -
     (wanted, history)
 }
 
-/// The set with the amounts of its init container within [`INIT_RANGE`].
-fn with_small_init(mut set: StatefulSet) -> StatefulSet {
-    let pod = set.spec.as_mut().and_then(|spec| spec.template.spec.as_mut());
-    let init = pod.and_then(|pod| pod.init_containers.as_mut()?.first_mut()?.resources.as_mut());
-    let Some(all) = init else { return set };
+/// The nearest amounts within [`INIT_RANGE`].
+fn for_init(mut all: ResourceRequirements) -> ResourceRequirements {
     for (name, Quantity(text)) in all.requests.iter_mut().chain(&mut all.limits).flatten() {
         let Some((_, least, most)) = INIT_RANGE.into_iter().find(|(of, ..)| of == name) else { continue };
         if amount(text) > amount(most) {
@@ -107,7 +111,7 @@ fn with_small_init(mut set: StatefulSet) -> StatefulSet {
             least.clone_into(text);
         }
     }
-    set
+    all
 }
 
 fn has(all: &BTreeMap<String, String>, name: &str) -> Option<f64> {
@@ -145,16 +149,10 @@ mod tests {
 
     #[test]
     fn the_init_container_gets_neither_large_nor_tiny_amounts() {
-        let set = |resources| {
-            let pod =
-                json!({"containers": [], "initContainers": [{"name": "quorate", "resources": resources}]});
-            serde_json::from_value(json!({"spec": {"template": {"spec": pod}}})).unwrap()
-        };
+        let of = |resources| serde_json::from_value(resources).unwrap();
         assert_eq!(
-            with_small_init(set(
-                json!({"requests": {"cpu": "1m", "memory": "64Mi"}, "limits": {"memory": "2G"}})
-            )),
-            set(json!({"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "256Mi"}}))
+            for_init(of(json!({"requests": {"cpu": "1m", "memory": "64Mi"}, "limits": {"memory": "2G"}}))),
+            of(json!({"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "256Mi"}}))
         );
     }
 
