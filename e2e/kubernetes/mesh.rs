@@ -123,6 +123,33 @@ pub(crate) async fn release(cluster: &Cluster, namespace: &str, name: &str, valu
     rolled_out(cluster, namespace).await
 }
 
+/// Replaces the agents by those of an earlier commit, with its charts and with the image of this tag.
+pub(crate) async fn install_release(
+    clusters: &[Cluster],
+    (commit, tag): (&str, &str),
+    change: impl Fn(&mut Value),
+) -> Result<()> {
+    let (east, folder) = (&clusters[0], tempfile::tempdir()?);
+    east.prepare_shell(folder.path()).await?;
+    let root = east.file("");
+    east.shell(folder.path(), &format!("git -C '{}' archive {commit} charts | tar -x", root.display()))
+        .await?;
+    let install = async |cluster: &Cluster| {
+        let (name, mut values) = (&cluster.name, values_beside(clusters, cluster));
+        values["image"]["tag"] = tag.into();
+        change(&mut values);
+        std::fs::write(folder.path().join(name), values.to_string())?;
+        // Today's agents would lack permissions under the old chart.
+        cluster.kubectl(&["delete", "statefulset/quorate", "-n", SYSTEM, "--cascade=foreground"]).await?;
+        let helm = format!("helm --kube-context {name} -n {SYSTEM} upgrade");
+        let both =
+            format!("{helm} quorate-crds charts/quorate-crds && {helm} quorate charts/quorate -f {name}");
+        east.shell(folder.path(), &both).await?;
+        rolled_out(cluster, SYSTEM).await
+    };
+    try_join_all(clusters.iter().map(install)).await.map(drop)
+}
+
 /// Changes the usual values of the agents in all clusters at once.
 pub(crate) async fn change_values(clusters: &[Cluster], change: impl Fn(&mut Value)) -> Result<()> {
     let changed = async |cluster| {

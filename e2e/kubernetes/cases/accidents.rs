@@ -232,35 +232,9 @@ fn stranded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
     .boxed_local()
 }
 
-/// Installs the charts and the program of quorate 0.3.
-async fn install_0_3(clusters: &[Cluster]) -> Result<()> {
-    let (east, folder) = (&clusters[0], tempfile::tempdir()?);
-    east.prepare_shell(folder.path()).await?;
-    east.shell(
-        folder.path(),
-        &format!("git -C '{}' archive fdb67fe7 charts | tar -x", east.file("").display()),
-    )
-    .await?;
-    let install = async |cluster: &Cluster| {
-        let (name, mut values) = (&cluster.name, mesh::values_beside(clusters, cluster));
-        values["image"]["tag"] = "0.3".into();
-        std::fs::write(folder.path().join(name), values.to_string())?;
-        // Today's agents would lack permissions under the old chart.
-        cluster.kubectl(&["delete", "statefulset/quorate", "-n", SYSTEM, "--cascade=foreground"]).await?;
-        let helm = format!("helm --kube-context {name} -n {SYSTEM} upgrade");
-        east.shell(
-            folder.path(),
-            &format!("{helm} quorate-crds charts/quorate-crds && {helm} quorate charts/quorate -f {name}"),
-        )
-        .await?;
-        mesh::rolled_out(cluster, SYSTEM).await
-    };
-    try_join_all(clusters.iter().map(install)).await.map(drop)
-}
-
 fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
-        install_0_3(&clusters).await?;
+        mesh::install_release(&clusters, ("fdb67fe7", "0.3"), |_| {}).await?;
         mesh::main(&clusters).await?;
         let is_owned = async |cluster: &Cluster| {
             let kinds = "statefulsets,services,secrets,endpointslices,poddisruptionbudgets";

@@ -218,19 +218,8 @@ fn through_git(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measure
 fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let (east, terminal) = (&clusters[0], Terminal::open(&clusters[0]).await?);
-        terminal.run(&format!("git -C '{}' archive 472be08 charts | tar -x", east.file("").display())).await?;
-        let released = async |cluster: &Cluster| {
-            let (name, mut values) = (&cluster.name, mesh::values_beside(&clusters, cluster));
-            values["image"]["tag"] = "released".into();
-            values["mesh"].as_object_mut().map(|mesh| mesh.remove("gateway"));
-            terminal.write(name, &values.to_string())?;
-            // Today's agents would lack permissions under the old chart.
-            cluster.kubectl(&["delete", "statefulset/quorate", "-n", SYSTEM, "--cascade=foreground"]).await?;
-            let helm = format!("helm --kube-context {name} -n {SYSTEM} upgrade");
-            terminal.run(&format!("{helm} quorate-crds charts/quorate-crds >&2; {helm} quorate charts/quorate -f {name} >&2")).await?;
-            mesh::rolled_out(cluster, SYSTEM).await
-        };
-        try_join_all(clusters.iter().map(released)).await?;
+        let without_gateway = |values: &mut Value| drop(values["mesh"].as_object_mut().map(|mesh| mesh.remove("gateway")));
+        mesh::install_release(&clusters, ("472be08", "released"), without_gateway).await?;
         let spec = json!({"version": "3.6", "etcd": {"quotaBytes": 8_u64 << 30}, "maintenance": {"windows": [{"start": "0 0 * * 0", "hours": 168}]}});
         let object = mesh::federation(MAIN, &clusters, &spec).to_string();
         try_join_all(clusters.iter().map(|cluster| cluster.apply(&object))).await?;
@@ -243,7 +232,7 @@ fn upgraded(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
         peers.retain(|peer| peer["name"] != "east");
         peers.reverse();
         let mut usual = mesh::values_beside(&clusters, east);
-        usual["mesh"].as_object_mut().map(|mesh| mesh.remove("gateway"));
+        without_gateway(&mut usual);
         ensure!(values == usual, "the values have become {values}");
         let respelled = object.replace("8589934592", "\"8Gi\"").replace("\"3.6\"", "\"v3.6\"").replace("0 0 * * 0", "@weekly");
         for text in [object, respelled] {
