@@ -296,15 +296,15 @@ codes! {
     /// A site of the effective spec has no FederatedEtcd of this name.
     SpecAbsent, Some(Rule::I13), "site {site} holds no FederatedEtcd of this name",
         "apply the same file there; an empty, missing or unmounted manifest folder is never a deletion";
-    /// The FederatedEtcd was deleted in some clusters but not in all. This counts as drift: all members keep running.
-    SpecDeleted, Some(Rule::I13), "the FederatedEtcd is deleted at site {site} but not everywhere; all members keep running",
-        "apply it there again; or delete it in every cluster; or remove that site from the spec of the others";
+    /// The FederatedEtcd was deleted in some clusters but not in all. This counts as drift: no member is stopped or replaced.
+    SpecDeleted, Some(Rule::I13), "the FederatedEtcd is deleted at site {site} but not everywhere; no member is stopped or replaced",
+        "apply it there again, on Kubernetes after annotating it there with quorate.dev/orphan=true; or delete it in every cluster; or remove that site from the spec of the others";
     /// The `FederatedEtcd` of a site has the annotation that pauses it.
     Paused, None, "site {site} has paused the federation: no new operation is started",
         "remove the annotation quorate.dev/pause from the FederatedEtcd of that site";
     /// The FederatedEtcd was deleted here. The members are stopped once it is deleted at every participating site.
-    DeletionWaits, Some(Rule::I13), "the deletion waits for site {site}, which still has the FederatedEtcd or is unreachable; all members keep running",
-        "delete it there too, or apply it here again; if that site is permanently lost, first remove it from the spec";
+    DeletionWaits, Some(Rule::I13), "the deletion waits for site {site}, which is unreachable or has not deleted its FederatedEtcd; no member is stopped or replaced",
+        "delete it there too, and if that site has none, apply it there first; or take the deletion back: apply it here again, on Kubernetes after annotating it with quorate.dev/orphan=true; if that site is permanently lost, take the deletion back, replace the site, and delete again";
     /// A site's report about its links is too old.
     MatrixStale, Some(Rule::I13), "the connectivity report of site {site} is incomplete or older than {need} ms",
         "wait, or restart the agent of that site";
@@ -610,7 +610,7 @@ codes! {
         "repair what the message names; the start is retried";
     /// The Kubernetes namespace is being deleted, and with it the member, its volume and the record of this site.
     NamespaceTerminating, None, "at site {site} no object can be created any more: {place}",
-        "delete the FederatedEtcd in every cluster; or, to keep the members of the other clusters, annotate it here with quorate.dev/orphan=true";
+        "delete the FederatedEtcd in every cluster; or, to keep the members of the other clusters, annotate it at that site with quorate.dev/orphan=true";
     /// The members match the spec.
     AsWished, None, "up to date: the members match the spec",
         "none needed";

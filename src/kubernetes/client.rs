@@ -64,13 +64,11 @@ where
 const TERMINATING: &str = "NamespaceTerminating";
 /// Converts an API server error. A namespace that is being deleted has its own reason, since it accepts no objects.
 pub(crate) fn refusal(error: &kube::Error) -> Fault {
-    let mut fault = Fault::from_error(error);
-    if let kube::Error::Api(status) = error {
-        let mut causes = status.details.iter().flat_map(|details| &details.causes);
-        let ends = causes.find(|cause| cause.reason == TERMINATING);
-        fault.problem =
-            ends.map(|cause| Reason::new(Code::NamespaceTerminating).detail(cause.message.as_str()));
-    }
+    let kube::Error::Api(status) = error else { return Fault::from_error(error) };
+    let mut fault = Fault::new(format!("{} ({} {})", status.message, status.code, status.reason));
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    let ends = causes.find(|cause| cause.reason == TERMINATING);
+    fault.problem = ends.map(|cause| Reason::new(Code::NamespaceTerminating).detail(cause.message.as_str()));
     fault
 }
 

@@ -7,6 +7,7 @@ mod act;
 pub(crate) mod calls;
 pub(crate) mod desired;
 pub(crate) mod difference;
+mod foreign;
 pub(crate) mod inputs;
 pub(crate) mod plan;
 mod resize;

@@ -267,7 +267,7 @@ impl Code {
                  seconds, and other federations of this agent keep running where possible"
             }
             Self::OrphanFailed | Self::DeletionPending => {
-                "the finalizer keeps the FederatedEtcd, and its members keep running"
+                "the finalizer keeps the FederatedEtcd, and no member is stopped; edits of the object have no effect"
             }
             Self::ObjectNotApplied => {
                 "members that run keep running, and the other objects are kept as desired"

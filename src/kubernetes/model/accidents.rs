@@ -285,7 +285,7 @@ impl World {
         self.store(|store| store.webhook = None);
     }
 
-    /// Ends everything that keeps the federation from its objects. A namespace that ends is created again.
+    /// Ends everything that keeps the federation from its objects. A namespace that ends is created again, with the file.
     pub(super) async fn heal(&mut self) -> Checked {
         self.end_faults();
         edit(&self.federation, |now| now.rotating = false);
@@ -311,6 +311,10 @@ impl World {
                 .find(|((resource, _), _)| is_namespaced(resource));
             left.map_or(Ok(()), |(key, _)| Err(format!("{key:?} keeps the namespace from ending")))?;
             self.store(|store| store.terminating = false);
+            if self.federation.borrow().effective.is_some() && !self.federation.borrow().ended {
+                edit(&self.federation, |now| now.deleted_elsewhere = false);
+                self.apply(&json!({}));
+            }
         }
         Ok(())
     }

@@ -71,6 +71,39 @@ async fn a_namespace_that_ends_is_not_reported_as_a_harmless_deletion() {
     world.suffer(Accident::EndNamespace).await.unwrap();
     world.pass(30_000).await.unwrap();
     assert_eq!((world.get(&pod()), world.unreached().as_deref()), (None, Some("NamespaceTerminating")));
+    world.annotate(names::ORPHAN, "true");
+    world.pass(10_000).await.unwrap();
+    world.store(|store| store.terminating = false);
+    let version = world.version();
+    world.pass(60_000).await.unwrap();
+    assert_eq!(world.version(), version, "the next namespace is filled without a FederatedEtcd");
+    world.apply(&json!({}));
+    world.settle().await.unwrap();
+    world.check_objects().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_of_other_programs_are_overwritten_only_on_request() {
+    let [_, (_, settings, spec), ..] = specs::all();
+    let mut world = World::new(specs::config(&settings).into(), spec);
+    let theirs = [key("services", "main-client"), key("secrets", "main-client-tls")];
+    for key in &theirs {
+        world.store(|store| store.create(Actor::Person, key, &json!({"metadata": {}})));
+    }
+    let before = theirs.each_ref().map(|key| world.get(key));
+    world.apply(&json!({}));
+    for (given, (resource, name)) in theirs.iter().enumerate().rev() {
+        world.pass(30_000).await.unwrap();
+        assert_eq!(theirs.each_ref().map(|key| world.get(key))[..=given], before[..=given]);
+        assert_eq!(world.unreached().as_deref(), Some("ObjectNotApplied"));
+        let status = world.get(&federated_etcd()).unwrap()["status"].to_string();
+        let way_out = "kubectl annotate service main-client -n etcd quorate.dev/federation=main";
+        assert!(given > 0 || status.contains(way_out), "{status}");
+        let patch = json!({"metadata": {"annotations": {names::FEDERATION: NAME}}});
+        world.store(|store| store.merge(Actor::Person, &key(resource, name), &patch));
+    }
+    world.settle().await.unwrap();
+    world.check_objects().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

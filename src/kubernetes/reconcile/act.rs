@@ -15,7 +15,6 @@ use super::Context;
 use super::calls::{Answer, Call, Local, Reply};
 use super::plan::{Body, Object, Step};
 use crate::client::{refusal, resource};
-use crate::members::MemberObjects;
 use crate::names;
 use crate::objects::{Id, Kind};
 use crate::watch::objects::{Applied, Role, Seen};
@@ -76,7 +75,7 @@ impl Context {
         outcome
     }
 
-    fn objects(&self, of: &FederationKey, kind: Kind) -> Result<Api<DynamicObject>, Fault> {
+    pub(super) fn objects(&self, of: &FederationKey, kind: Kind) -> Result<Api<DynamicObject>, Fault> {
         let resource =
             kind.resource(&self.site).ok_or_else(|| Fault::new("this site has no such objects"))?;
         Ok(Api::namespaced_with(self.api.client.clone(), of.namespace.as_str(), &resource))
@@ -124,6 +123,9 @@ impl Context {
             }
         };
         let (before, parameters) = (self.doubt(of, id), PatchParams::apply(names::MANAGER).force());
+        if before.is_none() {
+            self.require_free(of, id).await?;
+        }
         let answer =
             self.objects(of, id.kind)?.patch(&id.name, &parameters, &Patch::Apply::<Value>(json)).await;
         let seen = self.written(of, id, &answer.map_err(|error| refusal(&error))?, Some(*digest))?;
@@ -204,10 +206,7 @@ impl Context {
             Call::Hold { uid, remove: None } => self.hold(of, uid).await.map(done),
             Call::Hold { uid, remove: Some(position) } => self.let_go(of, uid, *position).await.map(done),
             Call::ReportTls { status, .. } => self.report_tls(of, status.as_deref()).await.map(done),
-            Call::FindClientService => {
-                let found = MemberObjects::client_service(&self.api.api(of), of.name.as_str()).await;
-                found.map(|found| Reply::Whether(found.is_some())).map_err(|error| refusal(&error))
-            }
+            Call::FindClientService => self.claim_client_service(of).await.map(Reply::Whether),
             Call::FindLimitRange { .. } => {
                 match self.api.api::<LimitRange>(of).list(&ListParams::default().limit(1)).await {
                     Ok(ranges) => Ok(Reply::Whether(!ranges.items.is_empty())),

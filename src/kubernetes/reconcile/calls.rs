@@ -133,7 +133,7 @@ pub(crate) enum Call {
         uid: String,
         status: Option<Box<ClientTlsStatus>>,
     },
-    /// Whether the client Service exists, although it is not quorate's.
+    /// Whether the client Service exists, although it is not quorate's. It is marked for the end of the adoption.
     FindClientService,
     /// Whether the namespace has a LimitRange.
     FindLimitRange {

@@ -52,6 +52,8 @@ pub(crate) fn desired(inputs: Inputs<'_>) -> Plan<'_> {
         all.for_each(|(id, _)| plan.push(&Subject::Unused, Step::Delete(id.clone())));
         return plan;
     }
+    let is_declared = objects.declared.as_ref().is_some_and(|one| !one.deleting);
+    plan.facts.namespace_ended = inputs.memory.facts.namespace_ended.clone().filter(|_| !is_declared);
     let (manifest, local) = (objects.manifest.as_deref(), local_members(&inputs));
     let slots = local.iter().filter(|(_, member)| *member != Member::Retired).map(|(slot, _)| slot.clone());
     let common = Common {

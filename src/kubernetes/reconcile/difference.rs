@@ -35,6 +35,9 @@ enum Item {
 /// None if the object is as desired. It is `deleted` by an earlier step.
 fn write(plan: &mut Plan<'_>, objects: &Objects, object: Object, deleted: bool) -> Option<Item> {
     let seen = objects.all.get(&object.id).filter(|_| !deleted);
+    if let Some(refusal) = plan.facts.namespace_ended.as_deref().filter(|_| seen.is_none()) {
+        return Some(Item::Obstacle(Obstacle::Fault(refusal.clone())));
+    }
     // Changes to an object that is being deleted are lost with it.
     if seen.is_some_and(|seen| seen.deleting) {
         return Some(Item::Obstacle(Obstacle::Fault(Fault::new(format!(

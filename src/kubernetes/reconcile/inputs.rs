@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use quorate_agent::fault::Fault;
 use quorate_api::config::{Kubernetes, SiteConfig};
 use quorate_core::controller::RemoteMembers;
 use quorate_core::federation::observed::{MemberEndpoint, Placed};
@@ -102,6 +103,9 @@ pub(crate) struct Facts {
     pub(crate) anonymous: bool,
     /// When the controller last had to restore a record, a mark or the Secret of a user.
     pub(crate) restore_ms: u64,
+    /// The refusal of a namespace that was being deleted. Nothing is created until there is a new `FederatedEtcd`: the
+    /// next namespace of that name may have another purpose, or be filled from a backup.
+    pub(crate) namespace_ended: Option<Box<Fault>>,
 }
 
 impl Facts {

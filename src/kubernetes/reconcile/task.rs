@@ -227,6 +227,9 @@ impl Task {
         self.memory.answers.retain(|old| answers.iter().all(|new| new.call != old.call));
         self.memory.answers.extend(answers);
         if let Some((step, fault)) = failed {
+            if fault.problem.as_ref().is_some_and(|reason| reason.code == Code::NamespaceTerminating) {
+                self.memory.facts.namespace_ended = Some(fault.clone().into());
+            }
             self.fail(subject, Some(step), fault, self.context.cache.objects.clock.now_ms());
         }
     }

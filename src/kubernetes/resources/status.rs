@@ -150,7 +150,9 @@ impl StatusWriter {
                 failure.unwrap_or_else(|| Convergence::underway("the FederatedEtcd is being deleted"))
             }
             Request::Spec(digest) => match (Convergence::of(published, *digest), failure) {
-                (Convergence::Reached | Convergence::Underway(..), Some(failure)) => failure,
+                (refused @ Convergence::Refused(_), _) => refused,
+                // A missing object is often the cause of what the controller sees.
+                (_, Some(failure)) => failure,
                 (Convergence::Reached, None) if let Some(pod) = self.unready(&published.status) => {
                     Convergence::underway(format!("pod {pod} is not ready for clients yet"))
                 }

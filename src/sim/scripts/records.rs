@@ -185,6 +185,19 @@ fn a_namespace_that_is_being_deleted_is_named_and_can_be_made_again() {
 }
 
 #[test]
+fn a_new_namespace_gets_no_record_before_it_has_the_object() {
+    let mut play = Play::three(&THREE);
+    let problem = Reason::new(Code::NamespaceTerminating).detail("namespace etcd is being terminated");
+    delete_record(&mut play, "west", Err(Failure { text: problem.to_string(), problem: Some(problem) }));
+    play.delete(&["west"]);
+    play.wait(5);
+    delete_record(&mut play, "west", Ok(true));
+    play.keeps(30, |p| p.record("west").is_none());
+    play.apply(&THREE, &over(&THREE));
+    play.until(30, |p| p.record("west").is_some());
+}
+
+#[test]
 fn deleted_with_its_only_namespace_a_federation_begins_again() {
     let mut play = Play::of(&["east"]);
     play.apply(&["east"], &single());

@@ -36,7 +36,8 @@ impl Controller {
     /// Restores a deleted record, or has it rebuilt from the other sites. Nothing is promised before that, because no
     /// write of it succeeds.
     pub(crate) fn restore_deleted_record(&mut self) {
-        let wanted = self.local_spec.is_some() || !self.has_ended();
+        // The next namespace of the same name gets nothing before it has the `FederatedEtcd`.
+        let wanted = self.local_spec.is_some() || (!self.has_ended() && self.namespace_ends().is_none());
         // The task of a deleted federation ends with its record.
         if self.facts.record_gone && wanted && !self.record.deleted && self.now >= self.restoring.again_at {
             // The record of an ended federation may be deleted by the operator, unless other sites may have data of it.

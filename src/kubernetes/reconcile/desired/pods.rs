@@ -81,7 +81,7 @@ fn restarts(plan: &mut Plan<'_>, slot: &Slot, pod: &Pod, node: Option<&String>) 
 
 /// The problem of a pod that waits for a volume on a node that no longer exists.
 fn stranded(plan: &mut Plan<'_>, slot: &Slot, (pod, this): (&Pod, &calls::Pod)) -> Option<String> {
-    let Inputs { site, cluster, .. } = plan.inputs;
+    let Inputs { site, requested, cluster, .. } = plan.inputs;
     let (verdict, nodes) = (pod_problems::unscheduled(pod)?, cluster.nodes.as_ref()?);
     let Reply::Node(Some(BoundNode { claim_uid, label, value })) =
         plan.call(&Subject::Volume(slot.clone()), Call::FindNode(this.clone()))?
@@ -99,15 +99,21 @@ fn stranded(plan: &mut Plan<'_>, slot: &Slot, (pod, this): (&Pod, &calls::Pod)) 
     if delay_s > 0 && plan.has_lasted(Timer::Stranded(slot.clone()), delay_s.saturating_mul(1_000)) {
         plan.facts.stranded.push((slot.clone(), claim_uid.clone()));
     }
-    let mut way_out = format!(
-        "to replace the member now, annotate the claim {claim} with quorate.dev/unprotected=true, and delete it and the pod"
-    );
-    if delay_s > 0 {
-        way_out = format!(
+    let give_up =
+        format!("annotate the claim {claim} with quorate.dev/unprotected=true, and delete it and the pod");
+    let way_out = if requested.others.slots.as_ref().is_some_and(|all| all.len() == 1) {
+        format!(
+            "no other member has its data, so bring that node back; to go back to the last backup instead, {give_up}, \
+             and run quorate recover"
+        )
+    } else if delay_s > 0 {
+        format!(
             "after {delay_s} s without that node the member is replaced on a new volume, once all other voters are alive \
-             and the backup is recent; {way_out}"
-        );
-    }
+             and the backup is recent; to replace it now while the others have a quorum, {give_up}"
+        )
+    } else {
+        format!("to replace the member while the others have a quorum, {give_up}")
+    };
     let (name, why) = (pod.name_any(), verdict.message.as_deref().unwrap_or_default());
     Some(format!(
         "pod {name} has no node, because node {value} with its volume was deleted: {why}; {way_out}"
