@@ -58,7 +58,7 @@
 - name: applications
   suite: kubernetes
   command: every run that contains the case
-  conditions: a kube-apiserver in each of three Kubernetes clusters on one idle machine uses the etcd
+  conditions: a kube-apiserver in each of three Kubernetes clusters on one machine uses the etcd, and no other case runs
   limits:
     - {figure: planned_gap_ms, at_most: 500, what: "longest time without a created object while members are replaced, added and removed", readme: true}
     - {figure: drained_gap_ms, at_most: 1000, target: 500, what: longest time without a created object while the node of the local member is drained}

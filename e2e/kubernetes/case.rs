@@ -86,17 +86,17 @@ impl Case {
         }
     }
 
-    /// It changes nothing outside its namespace, so that others can run beside it.
+    /// It shares the machine with cases in other clusters. The next case reverts what it has changed.
     pub(crate) const fn shared(name: &'static str, body: Body) -> Self {
         Self::new(name, Needs::Shared, body)
     }
 
-    /// It changes agents, nodes or links, or it measures. The next case reverts what it has changed.
+    /// It measures, so no other case runs beside it.
     pub(crate) const fn alone(name: &'static str, body: Body) -> Self {
         Self::new(name, Needs::Alone, body)
     }
 
-    /// It runs alone, begins with [`mesh::main`], and leaves that federation healthy and with the same spec. The next
+    /// It begins with [`mesh::main`], and leaves that federation healthy and with the same spec. The next
     /// case of this kind goes on with it, which saves a bootstrap and a deletion.
     pub(crate) const fn healthy(name: &'static str, body: Body) -> Self {
         Self::new(name, Needs::Healthy, body)
@@ -194,30 +194,23 @@ impl Case {
         eprintln!("{:.0?}: the case has ended", clock.elapsed());
         if result.as_ref().is_err_and(|error| self.is_overloaded(error)) {
             // Nothing can be asked of such clusters, and the next case must not meet their load.
-            for cluster in &clusters {
-                File::create(spoiled(cluster)?)?;
-                cluster.script("stop", &[]).await?;
-            }
-            return result;
-        }
-        if result.is_err() {
+            try_join_all(clusters.iter().map(|cluster| cluster.script("stop", &[]))).await?;
+        } else if result.is_err() {
             for cluster in &clusters {
                 eprintln!("{}", cluster.diagnostics().await);
             }
         }
-        let ended = self.end(&clusters, result.is_ok()).await;
-        result.and_then(|measured| ended.map(|()| measured))
+        let measured = result?;
+        self.end(&clusters).await.map(|()| measured)
     }
 
-    /// Reverts whatever an earlier case has done, and chooses the namespace. Cases that begin together take turns.
+    /// Reverts whatever an earlier case has done, and chooses the namespace.
     async fn prepare(&self, clusters: &[Cluster]) -> Result<()> {
-        let lock = File::open(clusters[0].folder()?)?;
-        lock.lock()?;
         restore(clusters, self.needs == Needs::Fresh).await?;
         let note = healthy_namespace(clusters)?;
         let left = fs::read_to_string(&note).ok();
         left.iter().try_for_each(|_| fs::remove_file(&note))?;
-        let inherited = left.clone().filter(|_| self.needs == Needs::Healthy);
+        let inherited = left.filter(|_| self.needs == Needs::Healthy);
         cluster::set_namespace(inherited.unwrap_or_else(|| self.new_namespace()))?;
         if self.needs == Needs::Fresh {
             return try_join_all(clusters.iter().map(|cluster| namespaces::create(cluster, namespace())))
@@ -225,11 +218,7 @@ impl Case {
                 .map(drop);
         }
         // Federations begin to end before their agents may get other values.
-        match (self.needs, left) {
-            (Needs::Shared, None) => {}
-            (Needs::Shared, Some(left)) => namespaces::end(clusters, Some(&left)).await?,
-            _ => namespaces::end(clusters, None).await?,
-        }
+        namespaces::end(clusters, None).await?;
         mesh::ready(clusters).await?;
         try_join_all(clusters.iter().map(|cluster| namespaces::create(cluster, namespace()))).await.map(drop)
     }
@@ -258,15 +247,17 @@ impl Case {
         requests.include_those_of(self.name).map(|()| measured)
     }
 
-    async fn end(&self, clusters: &[Cluster], passed: bool) -> Result<()> {
+    /// Leaves the clusters of a case that has passed to the next one.
+    async fn end(&self, clusters: &[Cluster]) -> Result<()> {
         if self.needs == Needs::Fresh {
             return Ok(());
         }
-        if !passed {
-            try_join_all(clusters.iter().map(|cluster| cluster.script("repair", &[]))).await?;
+        for cluster in clusters {
+            // A cluster that the case has created again has no such file.
+            let _ = fs::remove_file(spoiled(cluster)?);
         }
         namespaces::collect(clusters).await?;
-        if passed && self.needs == Needs::Healthy {
+        if self.needs == Needs::Healthy {
             try_join_all(clusters.iter().map(|cluster| namespaces::stop_servers(cluster, namespace(), true)))
                 .await?;
             return Ok(fs::write(healthy_namespace(clusters)?, namespace())?);
@@ -330,7 +321,8 @@ async fn restore(clusters: &[Cluster], fresh: bool) -> Result<()> {
         try_join_all(others.iter().map(|cluster| cluster.recreate())).await?;
         first.recreate().await?;
     }
-    for cluster in clusters.iter().filter(|_| fresh) {
+    // Until the case has passed: one that fails or is killed may leave anything.
+    for cluster in clusters {
         File::create(spoiled(cluster)?)?;
     }
     Ok(())

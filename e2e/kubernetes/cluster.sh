@@ -13,8 +13,9 @@
 # shellcheck source=e2e/kubernetes/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-# The control planes share a few processors and plenty of memory. Containers do not inherit this.
-export GOGC=400
+# The control planes share a few processors and plenty of memory. With a thread for each processor, dozens of programs
+# would mostly look for work. Containers do not inherit this.
+export GOGC=400 GOMAXPROCS=$((($(getconf _NPROCESSORS_ONLN) + 1) / 2))
 
 usage() { die "usage: cluster.sh up NAME INDEX [NODES] | down NAME | stop|start NAME [apiserver] | cut|mend|repair NAME | load NAME ARCHIVE..."; }
 
@@ -173,7 +174,7 @@ switch_off() {
   local files=("$dir"/pids/*)
   [[ ! -e ${files[0]} ]] || finish KILL 0 "${files[@]}"
   locked network_down
-  rmdir_cgroups "quorate-kubernetes/$name"
+  rmdir_cgroups "$pods/$name"
 }
 
 # --- the commands

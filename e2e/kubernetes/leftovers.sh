@@ -27,10 +27,12 @@ found=$(
     ! have $tables || $tables 2>/dev/null | sed -n 's/^-.*10\.\(99\|244\)\.[0-9].*/iptables &/p'
   done
   awk -v run="$run" 'index($5, run) == 1 { print "mount " $5 }' /proc/self/mountinfo
-  for folder in /sys/fs/cgroup/quorate-kubernetes /sys/fs/cgroup/*/quorate-kubernetes; do
+  for folder in /sys/fs/cgroup/quorate-kubernetes* /sys/fs/cgroup/*/quorate-kubernetes*; do
     [[ ! -d $folder ]] || echo "cgroup $folder"
   done
-  [[ ! -e $run ]] || echo "files $run"
+  for folder in "$run" "$run"-{beds,[0-9]*}; do
+    [[ ! -e $folder ]] || echo "files $folder"
+  done
 )
 [[ -n $found ]] || exit 0
 printf '%s\n' "$found"

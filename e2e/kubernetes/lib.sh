@@ -28,7 +28,8 @@ run_dir() {
   esac
   realpath -m "$dir"
 }
-run=$(run_dir)
+# bed.sh sets the variable.
+run=$(run_dir)${QUORATE_BED:+-$QUORATE_BED}
 
 # The folder with kube-apiserver, the other programs of Kubernetes and kubectl: QUORATE_KUBERNETES_BIN, or a build of
 # the pinned modules, which takes a quarter of an hour once.
@@ -155,7 +156,7 @@ hub_up() { # call it locked
 }
 
 # All containers are below this cgroup.
-pods=quorate-kubernetes
+pods=quorate-kubernetes${QUORATE_BED:+-$QUORATE_BED}
 
 # A cgroup in every hierarchy, with all controllers.
 make_cgroups() { # FOLDER
@@ -200,7 +201,7 @@ hub_down() { # call it locked; only the last cluster removes the network
     umount /run/netns 2>/dev/null || true
     rmdir /run/netns 2>/dev/null || true
   fi
-  rmdir_cgroups $pods
+  rmdir_cgroups "$pods"
   rm -f "$run/.hub" "$run/.netns" "$run/kubeconfig"
 }
 

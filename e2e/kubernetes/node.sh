@@ -64,13 +64,13 @@ E
 echo "nameserver 10.99.0.1" >"$dir/resolv.conf"
 # failCgroupV1: kubelet 1.35 and newer refuse cgroup v1 otherwise. Each kubelet has a cgroupRoot of its own, so that
 # several can share a machine. Without cgroups for pods it would panic at the first resize.
-make_cgroups "quorate-kubernetes/$name/$number"
+make_cgroups "$pods/$name/$number"
 cat >"$dir/kubelet.yaml" <<E
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 failCgroupV1: false
 cgroupDriver: cgroupfs
-cgroupRoot: /quorate-kubernetes/$name/$number
+cgroupRoot: /$pods/$name/$number
 enforceNodeAllocatable: []
 containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
 authentication: {anonymous: {enabled: false}, webhook: {enabled: true}, x509: {clientCAFile: "$folder/pki/ca.crt"}}

@@ -59,11 +59,19 @@ finish_all() {
 trap finish_all EXIT
 trap 'exit 130' HUP INT TERM
 
+# A bed needs a processor and 4 GiB. The API servers get only the time that pods and cases leave: with more beds they
+# answer so late that agents lose their Leases.
+most=$(awk -v processors="$(getconf _NPROCESSORS_ONLN)" \
+  '/^MemTotal/ { beds = int($2 / 4 / 2 ^ 20); print beds < processors ? beds : processors }' /proc/meminfo)
+beds=$(grep -cE '::(shared|healthy|fresh)$' <<<"$names" || true)
+beds=$((beds < ${QUORATE_JOBS:-most} ? beds : ${QUORATE_JOBS:-most}))
+((beds > 0)) || beds=1
+
 releases=()
 ! grep -q '::of_the_last_release' <<<"$names" || releases+=(released)
 ! grep -q '_of_0_3_' <<<"$names" || releases+=(0.3)
 clusters() {
-  local cluster release images=$target/images
+  local bed project images=$target/images
   [[ ${#releases[@]} -eq 0 ]] || "$here/images.sh" "${releases[@]}" >/dev/null
   "$here/images.sh" >/dev/null
   if [[ -n ${QUORATE_DIST:-} ]]; then
@@ -74,23 +82,15 @@ clusters() {
   fi
   QUORATE_BUILD=$(find charts -type f -print0 | sort -z | xargs -0 cat "$images/quorate.tar" | key)
   export QUORATE_BUILD QUORATE_IMAGES=$images
-  if [[ ! -e $run/kubeconfig ]]; then
-    started=1
-    CLUSTERS="east west:2 north:3" "$here/up.sh" >/dev/null
-  else
-    [[ $(cat "$run"/{east,west,north}/cluster 2>/dev/null | sed -n 's/^nodes=//p' | paste -sd ' ') == '1 2 3' ]] ||
-      die "kubernetes: other clusters than east, west:2 and north:3 are up; make kubernetes-down stops them"
-    say "kubernetes: using the clusters that are up"
-    for cluster in east west north; do
-      for release in "${releases[@]}"; do
-        "$here/cluster.sh" load "$cluster" "$images/$release.tar"
-      done
-      [[ $(cat "$run/east/build" 2>/dev/null) != "$QUORATE_BUILD" ]] || continue
-      "$here/cluster.sh" repair "$cluster"
-      "$here/cluster.sh" load "$cluster" "$images/quorate.tar"
+  [[ -e $run/kubeconfig ]] || started=1
+  if ((beds > 1)); then
+    for project in gateway-api cert-manager; do
+      "$stack/third-party.sh" $project >/dev/null
     done
   fi
-  echo "$QUORATE_BUILD" >"$run/east/build"
+  for ((bed = 0; bed < beds; bed++)); do
+    "$here/bed.sh" $bed "$here/ready.sh" "${releases[@]}"
+  done
 }
 ! grep -qE '::(shared|alone|healthy|fresh|load)$' <<<"$names" || clusters
 
@@ -104,8 +104,6 @@ weigh -20
 report=$reports/kubernetes/junit.xml
 rm -f "$report"
 code=0
-# One case for each processor. The API servers get only the time that pods and cases leave: with more cases they answer
-# so late that agents lose their Leases.
-run_and_keep "$state" "${tests[@]}" --test-threads "${QUORATE_JOBS:-$(getconf _NPROCESSORS_ONLN)}" "$@" || code=1
+run_and_keep "$state" "${tests[@]}" --test-threads "$beds" "$@" || code=1
 verdict tests kubernetes "$report" ${partial:+"$partial"} || code=1
 exit "$code"

@@ -23,11 +23,12 @@ const UNINSTALLED: Duration = Duration::from_secs(40);
 pub(crate) const CASES: &[Case] = &[
     Case::shared("accidents::a_prune_in_two_clusters_stops_nothing", pruned),
     Case::shared("accidents::a_deletion_is_taken_back_as_the_status_advises", taken_back),
-    Case::alone("accidents::the_gateways_outlive_the_release_while_members_need_them", uninstalled)
+    Case::shared("accidents::the_gateways_outlive_the_release_while_members_need_them", uninstalled)
         .loses_rights(),
-    Case::alone("accidents::an_installation_with_new_roots_gets_its_quorum_back", reinstalled).loses_rights(),
-    Case::alone("accidents::a_member_whose_node_is_deleted_is_replaced", stranded),
-    Case::alone("accidents::a_federation_of_0_3_is_protected_after_the_upgrade", upgraded).loses_rights(),
+    Case::shared("accidents::an_installation_with_new_roots_gets_its_quorum_back", reinstalled)
+        .loses_rights(),
+    Case::shared("accidents::a_member_whose_node_is_deleted_is_replaced", stranded),
+    Case::shared("accidents::a_federation_of_0_3_is_protected_after_the_upgrade", upgraded).loses_rights(),
     Case::shared("accidents::the_model_has_the_real_garbage_collector", collector),
 ];
 

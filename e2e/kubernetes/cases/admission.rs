@@ -20,7 +20,7 @@ const ALONE: &str = "alone";
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::bare("admission::what_belongs_to_a_member_is_protected_and_put_back", objects),
-    Case::alone("admission::an_agent_of_one_namespace_sees_no_other_and_has_roots_of_cert_manager", scope)
+    Case::shared("admission::an_agent_of_one_namespace_sees_no_other_and_has_roots_of_cert_manager", scope)
         .loses_rights(),
 ];
 

@@ -33,8 +33,8 @@ pub(crate) const CASES: &[Case] = &[
     Case::healthy("applications::go_on_when_their_member_is_killed", killed),
     Case::healthy("applications::go_on_without_the_cluster_of_the_leader", leader),
     Case::shared("applications::whatever_the_agent_made_comes_back", healing::case).gate(),
-    Case::alone("applications::two_api_servers_cannot_read_each_other", prefixes::case),
-    Case::alone("applications::patroni_keeps_its_primary_without_a_cluster", patroni::case),
+    Case::shared("applications::two_api_servers_cannot_read_each_other", prefixes::case),
+    Case::shared("applications::patroni_keeps_its_primary_without_a_cluster", patroni::case),
 ];
 
 /// The name of a figure in the last line, and in `e2e/limits.yaml`.

@@ -27,13 +27,13 @@ const RESTORED: Duration = Duration::from_mins(5);
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::healthy("backups::another_agent_goes_on_with_them", agent),
-    Case::alone("backups::agents_that_wait_keep_those_of_a_single_cluster", standbys),
+    Case::shared("backups::agents_that_wait_keep_those_of_a_single_cluster", standbys),
     Case::shared("backups::two_volumes_are_lost_at_once_and_all_of_it_comes_back", copies)
         .etcd_clusters(2)
         .gate(),
     Case::shared("backups::the_member_that_is_left_brings_back_what_no_backup_has", survivor)
         .etcd_clusters(2),
-    Case::alone("backups::a_job_restores_from_a_bucket_while_a_cluster_is_away", bucket),
+    Case::shared("backups::a_job_restores_from_a_bucket_while_a_cluster_is_away", bucket),
     Case::shared("backups::the_same_name_again_has_its_own", history::same_name).etcd_clusters(2),
     Case::healthy("backups::a_cluster_that_is_gone_is_not_counted", history::gone),
 ];

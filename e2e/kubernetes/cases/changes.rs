@@ -19,9 +19,9 @@ pub(crate) const CASES: &[Case] = &[
     Case::shared("changes::from_three_voters_to_five_and_back", scale),
     Case::shared("changes::another_site_takes_over", site),
     Case::healthy("changes::agents_are_upgraded_and_rolled_back", upgrade),
-    Case::alone("changes::a_load_balancer_gets_another_address", address),
-    Case::alone("changes::a_volume_grows", volume),
-    Case::alone("changes::another_image_of_etcd_comes_with_the_next_restart", image),
+    Case::shared("changes::a_load_balancer_gets_another_address", address),
+    Case::shared("changes::a_volume_grows", volume),
+    Case::shared("changes::another_image_of_etcd_comes_with_the_next_restart", image),
 ];
 
 /// `kubectl scale`, as for any workload, in each cluster.

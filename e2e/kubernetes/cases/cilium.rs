@@ -16,7 +16,7 @@ const SOON: Duration = Duration::from_mins(5);
 
 /// The cases.
 pub(crate) const CASES: &[Case] =
-    &[Case::alone("cilium::every_port_has_a_backend_after_each_change", changes)];
+    &[Case::shared("cilium::every_port_has_a_backend_after_each_change", changes)];
 
 fn changes(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {

@@ -15,7 +15,7 @@ const FOUND: Duration = Duration::from_mins(2);
 
 /// The cases.
 pub(crate) const CASES: &[Case] =
-    &[Case::alone("connect::agents_find_another_clusters_load_balancer", balancer).on_node_ports()];
+    &[Case::shared("connect::agents_find_another_clusters_load_balancer", balancer).on_node_ports()];
 
 fn balancer(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move { found(&clusters[0], &clusters[1], &clusters).await.map(|()| Measured::default()) }

@@ -23,7 +23,7 @@ const SOON: Duration = Duration::from_mins(2);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("discovery::clusters_follow_dns_and_do_without_it", in_clusters).on_node_ports(),
+    Case::shared("discovery::clusters_follow_dns_and_do_without_it", in_clusters).on_node_ports(),
     Case::bare("discovery::machines_follow_dns_and_do_without_it", on_machines),
 ];
 

@@ -17,7 +17,7 @@ use crate::writes::Writes;
 const HEALTHY: Duration = Duration::from_mins(3);
 
 /// The cases.
-pub(crate) const CASES: &[Case] = &[Case::alone("how_to::every_command_works_as_documented", every_command)];
+pub(crate) const CASES: &[Case] = &[Case::shared("how_to::every_command_works_as_documented", every_command)];
 
 fn every_command(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {

@@ -24,7 +24,7 @@ const INSTALL: &str = "kubectl quorate mesh install --context east --context wes
 pub(crate) const CASES: &[Case] = &[
     Case::fresh("install::two_commands_give_three_voters_and_one_moves_to_a_fourth_cluster", readme),
     Case::fresh("install::through_git_with_the_roots_of_an_own_authority", through_git),
-    Case::alone("install::of_the_last_release_keeps_values_and_objects", upgraded).on_node_ports(),
+    Case::shared("install::of_the_last_release_keeps_values_and_objects", upgraded).on_node_ports(),
 ];
 
 /// A terminal in which `mesh install` also gets the images and sizes of these clusters.

@@ -12,10 +12,10 @@ use crate::own::{CHANGED, Own, etcd};
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("maintenance::an_upgrade_and_two_drains_at_once", upgrade),
+    Case::shared("maintenance::an_upgrade_and_two_drains_at_once", upgrade),
     Case::shared("maintenance::members_grow_in_place_and_shrink_by_a_restart", resize),
     Case::shared("maintenance::hibernate_and_wake", hibernate),
-    Case::alone("maintenance::the_roots_of_a_site_are_rotated", rotate),
+    Case::shared("maintenance::the_roots_of_a_site_are_rotated", rotate),
 ];
 
 fn upgrade(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {

@@ -22,9 +22,9 @@ const SOON: Duration = Duration::from_mins(4);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("past::a_namespace_is_undone_and_the_etcd_goes_back_and_forward", undo::case)
+    Case::shared("past::a_namespace_is_undone_and_the_etcd_goes_back_and_forward", undo::case)
         .etcd_clusters(3),
-    Case::alone("past::an_encrypted_bucket_outlives_all_clusters_and_is_cloned", outlives).etcd_clusters(2),
+    Case::shared("past::an_encrypted_bucket_outlives_all_clusters_and_is_cloned", outlives).etcd_clusters(2),
     Case::fresh("past::a_cluster_without_volumes_starts_on_its_own_backup", own_etcd),
 ];
 

@@ -32,11 +32,11 @@ pub(crate) const CASES: &[Case] = &[
     Case::bare("platform::quota", quota),
     Case::shared("platform::pod_refused", refused),
     Case::healthy("platform::autoscaler_taint", tainted),
-    Case::alone("platform::autoscaler_begins", spared),
+    Case::shared("platform::autoscaler_begins", spared),
     Case::bare("platform::delete_all", deleted),
     Case::shared("platform::spread_over_nodes", spread),
     Case::shared("platform::per_federation_settings", own),
-    Case::alone("platform::private_ca", private),
+    Case::shared("platform::private_ca", private),
 ];
 
 /// A federation of one voter in one cluster.

@@ -15,7 +15,7 @@ const SOON: Duration = Duration::from_mins(2);
 
 /// The cases.
 pub(crate) const CASES: &[Case] =
-    &[Case::alone("rights::what_is_granted_is_used_and_nothing_is_missing", used)];
+    &[Case::shared("rights::what_is_granted_is_used_and_nothing_is_missing", used)];
 
 fn words(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().into_iter().flatten().filter_map(Value::as_str)

@@ -26,8 +26,8 @@ const SOON: Duration = Duration::from_mins(6);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::alone("tenants::with_a_hostile_spec_are_not_admitted", hostile),
-    Case::alone("tenants::of_the_last_release_are_isolated_by_one_command", upgraded).on_node_ports(),
+    Case::shared("tenants::with_a_hostile_spec_are_not_admitted", hostile),
+    Case::shared("tenants::of_the_last_release_are_isolated_by_one_command", upgraded).on_node_ports(),
 ];
 
 /// The namespace of the other tenant.

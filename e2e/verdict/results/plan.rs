@@ -33,10 +33,11 @@ pub(crate) fn selected<'a>(list: &'a [String], names: &[String], load: bool) -> 
 
 /// How much longer a case makes its batch, s.
 fn cost(case: &str, records: &Records) -> u64 {
+    let is_alone =
+        ["::alone", "::go_on_", "::an_api_server_is_away", "::load"].iter().any(|part| case.contains(part));
     let (guess, at_once) = match case::group(case) {
         MACHINES => (60, 3),
-        KUBERNETES if case.ends_with("::shared") || case.ends_with("::bare") => (120, 2),
-        KUBERNETES => (150, 1),
+        KUBERNETES => (150, if is_alone { 1 } else { 2 }),
         _ => (600, 1),
     };
     records.0.get(case).map_or(guess, |record| record.seconds).div_ceil(at_once)
