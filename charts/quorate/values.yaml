@@ -288,8 +288,8 @@ gardener:
 scope: Cluster
 # -- The namespaces with scope Namespaces. They must exist.
 namespaces: []
-# -- Whether this is OpenShift, which requires a permission to write EndpointSlices manually.
-# The pods need an SCC that admits uid 65532, such as nonroot-v2.
+# -- Whether this is OpenShift, which requires two more permissions: writing EndpointSlices manually, and setting finalizers on
+# owners. The pods need an SCC that admits uid 65532, such as nonroot-v2.
 openshift: false
 
 # A ValidatingAdmissionPolicy against accidental changes and deletions of the agent's objects. To change one on purpose, first

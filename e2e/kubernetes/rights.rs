@@ -31,6 +31,7 @@ pub(crate) const USED_ELSEWHERE: &[(&str, &str)] = &[
         "accidents::the_gateways_outlive_the_release_while_members_need_them",
     ),
     ("delete apps/deployments", "accidents::the_gateways_outlive_the_release_while_members_need_them"),
+    ("get apps/statefulsets", "tenants::of_the_last_release_are_isolated_by_one_command"),
     ("list /limitranges", "maintenance::members_grow_in_place_and_shrink_by_a_restart"),
     ("patch /persistentvolumeclaims", "changes::a_volume_grows"),
     ("patch /pods/resize", "maintenance::members_grow_in_place_and_shrink_by_a_restart"),

@@ -366,6 +366,12 @@ and nothing that the agent does not use: `make e2e-kubernetes` compares both wit
 - apiGroups: [quorate.dev]
   resources: [etcdsnapshots/status, etcdusers/status]
   verbs: [patch]
+{{- if .Values.openshift }}
+# The agents of earlier versions write owner references that block a deletion (OwnerReferencesPermissionEnforcement).
+- apiGroups: [quorate.dev]
+  resources: [federatedetcds/finalizers]
+  verbs: [update]
+{{- end }}
 {{- if .Values.gardener.enabled }}
 - apiGroups: [quorate.dev]
   resources: [federatedetcds]
@@ -402,7 +408,8 @@ and nothing that the agent does not use: `make e2e-kubernetes` compares both wit
 {{- end }}
 - apiGroups: [apps]
   resources: [statefulsets]
-  verbs: [{{ if .Values.gardener.enabled }}get, {{ end }}list, watch, create, patch, delete]
+  # get: for Gardener, and for the agents of earlier versions, which have this role until an upgrade has replaced them
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [batch]
   resources: [jobs]
   # One runs the image of another version of etcd before any member gets it, another one restores a backup.

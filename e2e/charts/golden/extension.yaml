@@ -169,6 +169,7 @@ rules:
     verbs: [create, patch]
   - apiGroups: [apps]
     resources: [statefulsets]
+    # get: for Gardener, and for the agents of earlier versions, which have this role until an upgrade has replaced them
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]

@@ -1041,6 +1041,10 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [etcdsnapshots/status, etcdusers/status]
     verbs: [patch]
+  # The agents of earlier versions write owner references that block a deletion (OwnerReferencesPermissionEnforcement).
+  - apiGroups: [quorate.dev]
+    resources: [federatedetcds/finalizers]
+    verbs: [update]
   - apiGroups: [quorate.dev]
     resources: [federatedetcds]
     # delete: an adoption is aborted
@@ -1073,6 +1077,7 @@ rules:
     verbs: [list, watch]
   - apiGroups: [apps]
     resources: [statefulsets]
+    # get: for Gardener, and for the agents of earlier versions, which have this role until an upgrade has replaced them
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]

@@ -130,7 +130,8 @@ rules:
     verbs: [patch]
   - apiGroups: [apps]
     resources: [statefulsets]
-    verbs: [list, watch, create, patch, delete]
+    # get: for Gardener, and for the agents of earlier versions, which have this role until an upgrade has replaced them
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     # One runs the image of another version of etcd before any member gets it, another one restores a backup.

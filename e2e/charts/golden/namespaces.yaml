@@ -235,9 +235,14 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [etcdsnapshots/status, etcdusers/status]
     verbs: [patch]
+  # The agents of earlier versions write owner references that block a deletion (OwnerReferencesPermissionEnforcement).
+  - apiGroups: [quorate.dev]
+    resources: [federatedetcds/finalizers]
+    verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]
-    verbs: [list, watch, create, patch, delete]
+    # get: for Gardener, and for the agents of earlier versions, which have this role until an upgrade has replaced them
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     # One runs the image of another version of etcd before any member gets it, another one restores a backup.
@@ -311,9 +316,14 @@ rules:
   - apiGroups: [quorate.dev]
     resources: [etcdsnapshots/status, etcdusers/status]
     verbs: [patch]
+  # The agents of earlier versions write owner references that block a deletion (OwnerReferencesPermissionEnforcement).
+  - apiGroups: [quorate.dev]
+    resources: [federatedetcds/finalizers]
+    verbs: [update]
   - apiGroups: [apps]
     resources: [statefulsets]
-    verbs: [list, watch, create, patch, delete]
+    # get: for Gardener, and for the agents of earlier versions, which have this role until an upgrade has replaced them
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [batch]
     resources: [jobs]
     # One runs the image of another version of etcd before any member gets it, another one restores a backup.
