@@ -11,5 +11,7 @@ profile=()
 for setting in opt-level=2 codegen-units=2 incremental=false debug=false debug-assertions=false; do
   (($1 < 1000)) || profile+=(--config "profile.dev.package.quorate-kubernetes.$setting")
 done
+# A quarter of the time is spent in malloc.
+export GLIBC_TUNABLES=glibc.malloc.tcache_count=4000:glibc.malloc.trim_threshold=1000000000
 QUORATE_HISTORIES=$1 QUORATE_SEED=${2:-0} cargo test "${profile[@]}" --quiet --package quorate-kubernetes --lib -- \
   --no-capture model::histories::every_history | grep -v '^\.\?$\|^running 1 test\|^test result: ok'

@@ -64,7 +64,8 @@ trap 'exit 130' HUP INT TERM
 most=$(awk -v processors="$(getconf _NPROCESSORS_ONLN)" \
   '/^MemTotal/ { beds = int($2 / 4 / 2 ^ 20); print beds < processors ? beds : processors }' /proc/meminfo)
 beds=$(grep -cE '::(shared|healthy|fresh)$' <<<"$names" || true)
-beds=$((beds < ${QUORATE_JOBS:-most} ? beds : ${QUORATE_JOBS:-most}))
+most=${QUORATE_JOBS:-$most}
+beds=$((beds < most ? beds : most))
 ((beds > 0)) || beds=1
 
 releases=()

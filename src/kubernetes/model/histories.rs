@@ -107,7 +107,7 @@ fn every_history_ends_as_desired() {
 
 #[test]
 fn seeds_that_have_failed_do_not_again() {
-    for seed in [520, 1_561, 3_384, 3_508, 4_350, 4_710, 5_878, 6_326] {
+    for seed in [520, 1_561, 3_384, 3_508, 4_350, 4_710, 5_878, 6_326, 9_085, 9_685] {
         assert_eq!(history(seed, false).0, Ok(()), "{seed}");
     }
 }

@@ -12,7 +12,7 @@ use super::controller::Federation;
 use super::rules::Rules;
 use super::server::Server;
 use super::specs::{self, NAME};
-use super::store::{Actor, Key, Store, Write, key};
+use super::store::{Actor, Key, Store, Write, items, key};
 
 /// The time without a write after which nothing is expected any more: longer than unused objects stay.
 const QUIET_MS: u64 = 75_000;
@@ -115,6 +115,15 @@ impl World {
         Ok(())
     }
 
+    /// A pending deletion has to turn from `Reconciling` to `Stalled` after its grace.
+    fn is_about_to_stall(&self) -> bool {
+        let is_in_grace = |one: &Value| {
+            one["type"] == "Reconciling" && one["status"] == "True" && one["reason"] == "DeletionPending"
+        };
+        self.get(&federated_etcd())
+            .is_some_and(|object| items(&object["status"]["conditions"]).any(is_in_grace))
+    }
+
     /// Waits until the agent has nothing to do, and nothing has been written for a while.
     pub(super) async fn settle(&mut self) -> Checked {
         let (mut quiet_ms, deadline_ms) = (0, self.now_ms() + SETTLE_MS);
@@ -123,7 +132,8 @@ impl World {
             self.pass(5_000).await?;
             let mut pending = self.agent.as_ref().unwrap().progress().pending;
             pending.retain(|one| one.failure.is_some());
-            quiet_ms = if self.version() == version && pending.is_empty() { quiet_ms + 5_000 } else { 0 };
+            let is_quiet = self.version() == version && pending.is_empty() && !self.is_about_to_stall();
+            quiet_ms = if is_quiet { quiet_ms + 5_000 } else { 0 };
             if self.now_ms() > deadline_ms {
                 return Err(format!("it does not come to rest: {pending:?}"));
             }
