@@ -67,7 +67,7 @@ pub(crate) const EXPOSURE: &str = "exposure";
 pub(crate) const SEQ: &str = "quorate.dev/seq";
 /// Annotation with the last published addresses of a local member and their sequence number.
 pub(crate) const ENDPOINT: &str = "quorate.dev/endpoint";
-/// The field manager that owns only that annotation.
+/// The field manager of that annotation, and of the other merge patches of metadata.
 pub(crate) const ENDPOINT_MANAGER: &str = "quorate-agent-endpoint";
 /// Label with the component that an object belongs to.
 pub(crate) const COMPONENT: &str = "app.kubernetes.io/component";
