@@ -189,27 +189,30 @@ async fn act(
     local_backups: Option<LocalBackups>,
     action: Action,
 ) -> Result<(), Fault> {
+    // The large calls are boxed: a thousand federations may wait for their first objects at once.
     match action {
         Action::Place(slots) => runtime.place(&slots).await,
         Action::Follow(slot, listed) => runtime.follow(&slot, &listed).await,
         Action::Supervise(wanted) => runtime.supervise(&wanted).await,
-        Action::Resume => runtime.resume().await,
+        Action::Resume => Box::pin(runtime.resume()).await,
         Action::Grant(grant) => {
             if let (Some(local_backups), Some(Origin::Backup(place))) = (local_backups, &grant.restore)
                 && *place == local_backups.path()
             {
                 Box::pin(local_backups.before_restore()).await?;
             }
-            runtime.grant(&grant).await
+            Box::pin(runtime.grant(&grant)).await
         }
         Action::Restart { slot, id, defragment } => {
             if !defragment && Box::pin(runtime.replace_supervisor(&slot)).await? {
                 return Ok(());
             }
-            runtime.supervisors().restart(&slot, id, defragment).await
+            Box::pin(runtime.supervisors().restart(&slot, id, defragment)).await
         }
-        Action::Archive(slot, id, reason) => runtime.supervisors().stop(&slot, id, Some(reason)).await,
-        Action::Stop(slot, id) => runtime.supervisors().stop(&slot, id, None).await,
+        Action::Archive(slot, id, reason) => {
+            Box::pin(runtime.supervisors().stop(&slot, id, Some(reason))).await
+        }
+        Action::Stop(slot, id) => Box::pin(runtime.supervisors().stop(&slot, id, None)).await,
         Action::Suspend(slot) => runtime.suspend(&slot).await,
         Action::Retire(slot) => runtime.retire(&slot).await,
         Action::AbandonVolume(slot) => runtime.abandon_volume(&slot).await,

@@ -178,6 +178,8 @@ impl Task {
         let needed = all.into_iter().enumerate().filter(|(at, _)| answers.contains(at));
         self.memory = Memory { facts, answers: needed.map(|(_, answer)| answer).collect(), timers };
         self.memory.answers.shrink_to_fit();
+        // Otherwise the report below would copy all objects.
+        drop(cluster);
 
         self.note_obstacles(&due, now_ms);
         self.publish(&due, requested.revision, client_roots);

@@ -1,8 +1,11 @@
 //! The Kubernetes events of a `FederatedEtcd`: one for each change of a condition, and for each eviction of backups.
 
+use std::sync::Arc;
+
 use kube::api::DynamicObject;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::{Client, Resource as _};
+use parking_lot::Mutex;
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
 use quorate_core::reason::Code;
 use quorate_link::causes::chain;
@@ -12,22 +15,38 @@ use crate::names;
 
 /// The API server refuses notes of this many bytes and more.
 const NOTE: usize = 1023;
+/// A recorder keeps its events, in order to merge repeated ones, and never returns that memory. It is replaced after so many.
+const REMEMBERED: usize = 200;
 
 /// Publishes the events of all federations; cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Events(Recorder);
+pub(crate) struct Events {
+    client: Client,
+    /// With the number of its events.
+    recorder: Arc<Mutex<Option<(Recorder, usize)>>>,
+}
 
 impl Events {
     pub(crate) fn new(client: Client) -> Self {
-        let instance = std::env::var("POD_NAME").ok();
-        Self(Recorder::new(client, Reporter { controller: names::MANAGER.to_owned(), instance }))
+        Self { client, recorder: Arc::default() }
+    }
+
+    /// The recorder for one more event.
+    fn recorder(&self) -> Recorder {
+        let mut current = self.recorder.lock();
+        let (recorder, count) =
+            current.take().filter(|(_, count)| *count < REMEMBERED).unwrap_or_else(|| {
+                let (controller, instance) = (names::MANAGER.to_owned(), std::env::var("POD_NAME").ok());
+                (Recorder::new(self.client.clone(), Reporter { controller, instance }), 0)
+            });
+        current.insert((recorder, count + 1)).0.clone()
     }
 
     /// Publishes events. Best effort, without a retry: the status contains the same information.
     pub(crate) async fn publish(&self, object: &DynamicObject, changes: Vec<Event>) {
         let about = object.object_ref(&resource());
         for event in changes {
-            if let Err(error) = self.0.publish(&event, &about).await {
+            if let Err(error) = self.recorder().publish(&event, &about).await {
                 tracing::debug!(reason = event.reason, error = chain(&error), "event not published");
             }
         }

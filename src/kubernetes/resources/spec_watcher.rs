@@ -19,6 +19,7 @@ use super::events::Events;
 use super::status::{Observed, Request, StatusWriter};
 use crate::client::resource;
 use crate::declared::Declared;
+use crate::queue::Queue;
 use crate::reconcile::Context;
 use crate::watch::Namespaces;
 use crate::watch::objects::News;
@@ -84,6 +85,7 @@ pub(crate) struct SpecWatcher {
     controllers: Arc<dyn Controllers>,
     shutdown: Shutdown,
     events: Events,
+    statuses: Queue,
     known: Arc<Mutex<Watched>>,
 }
 
@@ -100,7 +102,7 @@ struct Watched {
 impl SpecWatcher {
     pub(crate) fn new(context: Arc<Context>, controllers: Arc<dyn Controllers>, shutdown: Shutdown) -> Self {
         let events = Events::new(context.api.client.clone());
-        Self { context, controllers, shutdown, events, known: Arc::default() }
+        Self { context, controllers, shutdown, events, statuses: Queue::default(), known: Arc::default() }
     }
 
     /// Whether each valid object of the first list of a namespace has its task.
@@ -207,6 +209,7 @@ impl SpecWatcher {
             site: config.site.clone(),
             events: self.events.clone(),
             cache: cache.clone(),
+            queue: self.statuses.clone(),
         }
     }
 

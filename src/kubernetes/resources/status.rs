@@ -21,6 +21,7 @@ use super::events::{self, Events};
 use crate::client::now;
 use crate::names;
 use crate::network::exposure;
+use crate::queue::{Priority, Queue};
 use crate::watch::cache::ClusterCache;
 
 /// Changes within this time are combined.
@@ -60,6 +61,8 @@ pub(crate) struct StatusWriter {
     pub(crate) site: SiteName,
     pub(crate) events: Events,
     pub(crate) cache: ClusterCache,
+    /// Of all writers. One that waited for the client instead would hold several copies of its status meanwhile.
+    pub(crate) queue: Queue,
 }
 
 impl StatusWriter {
@@ -75,6 +78,7 @@ impl StatusWriter {
         let share = u64::from(Digest::of(self.key.to_string().as_bytes()).0[0]);
         let heartbeat = Duration::from_millis(HEARTBEAT_MS + HEARTBEAT_MS * share / 512);
         loop {
+            let turn = self.queue.turn(&self.key.namespace, Priority::Routine).await;
             let begun = Clock::start();
             let (state, observed) =
                 (Arc::clone(&updates.borrow_and_update()), object.borrow_and_update().clone());
@@ -90,7 +94,9 @@ impl StatusWriter {
             let conditions = convergence.conditions(fault_ms.unwrap_or(0));
             Box::pin(evictions(&self.api, &self.events, &self.key, &state, &mut published)).await;
             // Boxed: the task waits most of the time, and there may be a thousand of them.
-            if let Err(error) = Box::pin(self.write(&state, &last, conditions, &mut written)).await {
+            let result = Box::pin(self.write(&state, &last, conditions, &mut written)).await;
+            drop((state, turn));
+            if let Err(error) = result {
                 tracing::debug!(federation = %self.key, error = chain(&error), "cannot write the status");
                 tokio::time::sleep(WRITE_RETRY).await;
                 if updates.has_changed().is_err() {
@@ -98,7 +104,6 @@ impl StatusWriter {
                 }
                 continue;
             }
-            drop(state);
             if let Some((status, at)) = written.as_mut().filter(|(_, at)| at.elapsed() >= heartbeat) {
                 (status.last_heartbeat_time, *at) = (Some(now()), Clock::start());
                 if self.is_current(&last) && Box::pin(self.patch(status, None)).await.is_err() {

@@ -2,16 +2,14 @@
 //!
 //! It answers where the client API does not: across sites, and for learners. Only read requests are sent.
 
+mod http;
+
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::{Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use ::http::{StatusCode, Uri};
 use parking_lot::Mutex;
 use quorate_core::id::PeerUrl;
 use rustls_pki_types::ServerName;
@@ -27,9 +25,6 @@ use crate::transport::{DialError, dial};
 
 /// How long one request may take.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// More than any answer needs, in bytes.
-const LIMIT: usize = 1024 * 1024;
-const CLUSTER_ID: &str = "x-etcd-cluster-id";
 
 /// Why the peer port gave no answer.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +46,7 @@ pub enum Error {
     },
     /// The connection broke. In TLS 1.3 this is also the error if the member rejects the client certificate.
     #[error("the connection broke, or the member rejected the client certificate")]
-    Connection(#[source] hyper::Error),
+    Connection(#[source] std::io::Error),
     /// It took too long.
     #[error("no answer within {0:?}")]
     Timeout(Duration),
@@ -121,8 +116,7 @@ pub struct PeerPort {
     name: ServerName<'static>,
     tls: EtcdTls,
     clock: Clock,
-    /// Only the stream: agents keep thousands of them, and a client around it would hold buffers and a task for each.
-    idle: Mutex<Option<TlsStream<TcpStream>>>,
+    idle: Mutex<Option<Box<TlsStream<TcpStream>>>>,
 }
 
 struct Answer<T> {
@@ -214,45 +208,31 @@ impl PeerPort {
         body: &str,
         deadline: Duration,
     ) -> Result<Answer<T>, Error> {
-        let is_probe = body.is_empty();
+        let (is_probe, request) = (body.is_empty(), http::request(&self.authority, path, cluster_id, body));
         let exchange = async {
             let idle = is_probe.then(|| self.idle.lock().take());
-            if let Some(stream) = idle.flatten() {
+            if let Some(mut stream) = idle.flatten() {
                 // It may have been closed in the meantime.
-                if let Ok(answered) = answer(stream, self.request(path, cluster_id, body)).await {
-                    return Ok(answered);
+                if let Ok(response) = http::exchange(&mut stream, &request).await {
+                    return Ok((response, stream));
                 }
             }
-            answer(self.connect().await?, self.request(path, cluster_id, body)).await
+            // Boxed: most requests need no handshake.
+            let mut stream = Box::pin(self.connect()).await.map(Box::new)?;
+            Ok((http::exchange(&mut stream, &request).await.map_err(Error::Connection)?, stream))
         };
         let answered = tokio::time::timeout(deadline, exchange).await;
-        let Answered { parts, body, local, stream } = answered.unwrap_or(Err(Error::Timeout(deadline)))?;
+        let (response, stream) = answered.unwrap_or(Err(Error::Timeout(deadline)))?;
+        let http::Response { status, cluster_id, body, stays_open } = response;
+        let local = stream.get_ref().0.local_addr().map_err(Error::Connection)?;
         if is_probe {
-            *self.idle.lock() = stream;
+            *self.idle.lock() = stays_open.then_some(stream);
         }
-        if parts.status != StatusCode::OK {
-            return Err(refusal(parts.status, &body));
+        if status != StatusCode::OK {
+            return Err(refusal(status, &body));
         }
-        let cluster_id = parts
-            .headers
-            .get(CLUSTER_ID)
-            .and_then(|value| value.to_str().ok())
-            .and_then(|text| u64::from_str_radix(text, 16).ok());
         let body = serde_json::from_slice(&body).map_err(|error| Error::Unreadable(error.to_string()))?;
         Ok(Answer { cluster_id, body, local })
-    }
-
-    fn request(&self, path: &str, cluster_id: Option<u64>, body: &str) -> Request<Full<Bytes>> {
-        let mut request = Request::new(Full::new(Bytes::copy_from_slice(body.as_bytes())));
-        *request.uri_mut() = path.parse().unwrap_or_default();
-        let headers = request.headers_mut();
-        if let Ok(host) = self.authority.parse() {
-            headers.insert(header::HOST, host);
-        }
-        if let Some(id) = cluster_id.and_then(|id| format!("{id:x}").parse().ok()) {
-            headers.insert(CLUSTER_ID, id);
-        }
-        request
     }
 
     async fn connect(&self) -> Result<TlsStream<TcpStream>, Error> {
@@ -266,32 +246,6 @@ impl PeerPort {
     async fn dial(&self, address: &str) -> Result<TlsStream<TcpStream>, Error> {
         Ok(dial::dial(address, self.name.clone(), self.tls.configs().http).await?)
     }
-}
-
-/// A complete answer, with the connection if that can be used again.
-struct Answered {
-    parts: http::response::Parts,
-    body: Bytes,
-    local: SocketAddr,
-    stream: Option<TlsStream<TcpStream>>,
-}
-
-/// One request and its answer.
-async fn answer(stream: TlsStream<TcpStream>, request: Request<Full<Bytes>>) -> Result<Answered, Error> {
-    let local = stream.get_ref().0.local_addr().map_err(|error| Error::Unreadable(error.to_string()))?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(Error::Connection)?;
-    let asked = async move {
-        let (parts, body) = sender.send_request(request).await.map_err(Error::Connection)?.into_parts();
-        let body = Limited::new(body, LIMIT).collect().await;
-        // The sender is dropped here, which ends the HTTP task but leaves the connection open.
-        let body = body.map_err(|error| Error::Unreadable(error.to_string()))?;
-        Ok::<_, Error>((parts, body.to_bytes()))
-    };
-    let (answer, connection) = tokio::join!(asked, connection.without_shutdown());
-    let (parts, body) = answer?;
-    let closes = parts.headers.get(header::CONNECTION).is_some_and(|value| value.as_bytes() == b"close");
-    let stream = connection.ok().filter(|_| !closes).map(|connection| connection.io.into_inner());
-    Ok(Answered { parts, body, local, stream })
 }
 
 impl fmt::Debug for PeerPort {
