@@ -15,16 +15,18 @@ use quorate_core::users;
 use quorate_link::clock::Clock;
 use quorate_link::durable;
 use quorate_link::etcd::convert::status as seen;
-use quorate_link::etcd::peer_port::{PeerPort, Permits};
+use quorate_link::etcd::peer_port::PeerPort;
 use quorate_link::etcd::remembered::Compactions;
 use quorate_link::etcd::sampler::{self, STATUS_TIMEOUT};
 use quorate_link::etcd::{EtcdClient, Sampler};
 use quorate_link::pki::{ExternalPeers, Leaf, Pair, Root, Scope, SitePki};
 use quorate_link::tls::{EtcdTls, ExternalTls};
+use quorate_link::transport::way::Permits;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
 use crate::fault::Fault;
+use crate::supervisors::routing::Routing;
 
 /// How long etcd may take to delete the rows of a compaction: it pauses after each thousand.
 const COMPACTION_TIMEOUT: Duration = Duration::from_mins(10);
@@ -74,13 +76,20 @@ pub struct ExternalAccess {
     pub credentials: PathBuf,
 }
 
+/// Access to the members of other sites.
+pub struct RemoteAccess {
+    /// Their published addresses.
+    pub routing: Arc<Routing>,
+    /// Where the names in their peer URLs may lead; none = anywhere.
+    pub permits: Option<Permits>,
+}
+
 /// The clients for the client ports and peer ports of one federation's members.
 pub struct EtcdPorts {
     federation: FederationKey,
     pki: SitePki,
     external_access: ExternalAccess,
-    /// Where members of other sites may be; none = anywhere.
-    permits: Option<Permits>,
+    remote: RemoteAccess,
     /// Clients of external members by URL, before it is known which member answers there.
     by_url: Mutex<BTreeMap<String, EtcdClient>>,
     /// The folder with the probe certificates of this federation.
@@ -139,14 +148,14 @@ impl EtcdPorts {
         folder: PathBuf,
         listens: Listens,
         external_access: ExternalAccess,
-        permits: Option<Permits>,
+        remote: RemoteAccess,
         idle_permits: Arc<Semaphore>,
     ) -> Self {
         Self {
             federation,
             pki,
             external_access,
-            permits,
+            remote,
             by_url: Mutex::default(),
             folder,
             listens,
@@ -234,8 +243,9 @@ impl EtcdPorts {
         if let Some(port) = self.peer_ports.lock().get(&key) {
             return Some(Arc::clone(port));
         }
-        let port = self.open(target, external);
-        let port = port.map(|port| match &self.permits {
+        let (routing, url) = (Arc::clone(&self.remote.routing), target.peer_url.clone());
+        let port = self.open(target, external).map(|port| port.by(move || routing.way(&url)));
+        let port = port.map(|port| match &self.remote.permits {
             Some(permits) if target.site.as_str() != self.pki.site() => port.only(Arc::clone(permits)),
             _ => port,
         });

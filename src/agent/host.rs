@@ -9,17 +9,17 @@ use quorate_core::controller::Names;
 use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::id::{FederationKey, Slot};
 use quorate_link::clock::Clock;
-use quorate_link::etcd::peer_port::Permits;
 use quorate_link::pki::SitePki;
 use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
+use quorate_link::transport::way::Permits;
 use tokio::sync::Semaphore;
 
 use crate::adapters::{Records, Runtime};
 use crate::adoption::{AdoptionFiles, credentials, external_peers};
 use crate::backup::Backups;
 use crate::backup::reader::Access;
-use crate::etcd::{EtcdPorts, ExternalAccess, Listens};
+use crate::etcd::{EtcdPorts, ExternalAccess, Listens, RemoteAccess};
 use crate::federation::{Federation, Ports, Settings};
 use crate::handle::Handle;
 use crate::ids::uuid;
@@ -117,7 +117,7 @@ impl Site {
                 folder.join("pki"),
                 listens,
                 external_access,
-                permits,
+                RemoteAccess { routing: Arc::clone(&runtime.supervisors().routing), permits },
                 Arc::clone(idle_permits),
             )),
             runtime: Arc::clone(&runtime),

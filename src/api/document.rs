@@ -8,6 +8,8 @@ pub const LIMIT: usize = 4 * 1024 * 1024;
 
 /// The formats that this version supports. New fields keep the number; a change of meaning requires the next one.
 pub mod format {
+    /// The addresses of the members of other sites.
+    pub const ROUTES: &str = "quorate.routes/1";
     /// The observation of one agent: its local members and its links.
     pub const OBSERVATION: &str = "quorate.observation/1";
     /// The durable record of an agent.

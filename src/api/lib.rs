@@ -11,6 +11,7 @@ pub mod manifest;
 pub mod moment;
 pub mod native;
 mod problem;
+pub mod routes;
 mod schema;
 pub mod text;
 pub mod workload;

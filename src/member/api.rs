@@ -28,6 +28,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Request as Call, Response, Status, Streaming};
 
 use crate::guard::Vouched;
+use crate::peers::Peers;
 use crate::preflight::Preflight;
 use crate::process::logs;
 use crate::remote::Release;
@@ -40,6 +41,7 @@ struct Api {
     requests: mpsc::Sender<Request>,
     report: watch::Receiver<MemberReport>,
     release: Release,
+    peers: Arc<Peers>,
     shutdown: Shutdown,
     preflight: Preflight,
     times: watch::Receiver<Timeline>,
@@ -51,11 +53,13 @@ pub(crate) fn router(
     requests: mpsc::Sender<Request>,
     report: watch::Receiver<MemberReport>,
     release: Release,
+    peers: Arc<Peers>,
     shutdown: Shutdown,
 ) -> Router {
     let (recorded, times) = watch::channel(Timeline::default());
     shutdown.spawn_until(timeline::record(Arc::clone(&options), report.clone(), recorded));
-    let api = Api { options, requests, report, release, shutdown, preflight: Preflight::default(), times };
+    let api =
+        Api { options, requests, report, release, peers, shutdown, preflight: Preflight::default(), times };
     tonic::service::Routes::new(MemberServer::new(api)).prepare().into_axum_router()
 }
 
@@ -140,7 +144,13 @@ impl Member for Api {
     async fn watch(&self, call: Call<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let shutdown = self.shutdown.clone();
         let reports = WatchStream::new(self.report.clone()).map(|report| encode(&report));
-        let samples = if call.into_inner().samples {
+        let WatchRequest { samples, routes } = call.into_inner();
+        let routes = (!routes.is_empty()).then(|| serde_json::from_slice(&routes)).transpose();
+        let routes = routes
+            .map_err(|error| Status::invalid_argument(format!("the routes are unreadable: {error}")))?;
+        let lacking = Some(self.peers.follow(routes)).filter(|lacking| !lacking.members.is_empty());
+        let reports = stream::iter(lacking.map(|lacking| document(format::ROUTES, &lacking))).chain(reports);
+        let samples = if samples {
             sample::encode_reports(sample::samples(Arc::clone(&self.options), self.report.clone())).boxed()
         } else {
             stream::pending().boxed()

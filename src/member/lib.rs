@@ -1,7 +1,8 @@
 //! The supervisor of one etcd process: `quorate member`.
 //!
 //! It owns the volume of one slot. Before every start the [`guard`] collects the facts about the data directory, and
-//! `quorate-core` decides whether etcd may start. [`process`] runs etcd, [`api`] serves the requests of the local
+//! `quorate-core` decides whether etcd may start. [`process`] runs etcd, `peers` carries its connections to other
+//! members, [`api`] serves the requests of the local
 //! agent, and [`segment`] creates backup files. The supervisor never decides about membership, and it keeps etcd
 //! running without an agent.
 
@@ -12,6 +13,7 @@ pub mod drill;
 pub mod grant;
 pub mod guard;
 mod http;
+mod peers;
 mod preflight;
 pub mod process;
 mod remote;

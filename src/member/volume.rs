@@ -1,4 +1,4 @@
-//! The files of a member volume: `{incarnation.json, desired.json, fence.json, data/, archive/, etcd.log}`.
+//! The files of a member volume: `{incarnation.json, desired.json, fence.json, peers.json, data/, archive/, etcd.log}`.
 //!
 //! This module only reads and writes them; the guard interprets them. A file that cannot be read is an error and never
 //! replaced by a default, so that no persisted promise is lost silently.
@@ -12,6 +12,8 @@ use quorate_core::id::IncarnationId;
 use quorate_link::durable;
 use serde::{Deserialize, Serialize};
 
+use crate::peers::Known;
+
 /// Format of `incarnation.json`.
 pub const INCARNATION: &str = "quorate.incarnation/1";
 /// Format of `desired.json`, and of a grant on the wire.
@@ -23,6 +25,9 @@ pub const OUTSIDE_MARK: &str = "quorate.highwater/1";
 
 /// Format of `left.json`.
 pub const LEFT: &str = "quorate.left/1";
+
+/// Format of `peers.json`.
+const PEERS: &str = "quorate.peer-routes/1";
 
 /// An incarnation that is permanently fenced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +109,16 @@ impl Volume {
     /// Writes `desired.json`.
     pub fn write_grant(&self, grant: &Grant) -> Result<bool, durable::Error> {
         durable::write(&self.file("desired.json"), GRANT, grant)
+    }
+
+    /// `peers.json`.
+    pub(crate) fn peers(&self) -> Result<Option<Known>, durable::Error> {
+        durable::read(&self.file("peers.json"), PEERS)
+    }
+
+    /// Writes `peers.json`.
+    pub(crate) fn write_peers(&self, known: &Known) -> Result<bool, durable::Error> {
+        durable::write(&self.file("peers.json"), PEERS, known)
     }
 
     /// The mark from outside the volume.

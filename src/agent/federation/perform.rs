@@ -167,7 +167,9 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                 if self.ports.runtime.supervisors().bundles.trust_users(self.controller.user_roots()) {
                     self.ports.runtime.renew();
                 }
-                self.ports.runtime.reach(self.controller.other_members());
+                let others = self.controller.other_members();
+                self.ports.runtime.supervisors().routing.follow(&self.names.federation.name, &others.endpoints);
+                self.ports.runtime.reach(others);
                 self.ports.runtime.supervisors().listen(!self.controller.is_active());
                 if let Some((local_backups, bytes)) = self.local_backups.as_ref().zip(self.controller.backup_room()) {
                     local_backups.set_size_limit(bytes);

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_api::config::{Discovery, Peer, SiteConfig};
+use quorate_api::routes::permits;
 use quorate_core::id::SiteName;
 use quorate_link::durable;
 use quorate_link::repeats::Failing;
@@ -11,8 +12,8 @@ use quorate_link::shutdown::Shutdown;
 use quorate_link::tls::TlsStore;
 use tokio::sync::watch;
 
+use super::Mesh;
 use super::locations::{self, Target};
-use super::{Mesh, leads_out};
 use crate::dns::{Dns, MIN_TTL};
 use crate::fault::Fault;
 
@@ -61,9 +62,9 @@ impl Directory {
             Some(Ok(sites)) => sites.iter().filter_map(|site| SiteName::new(site).ok()).collect(),
             Some(Err(_)) => self.mesh.peers(),
         };
-        let trusted = trusted.into_iter().filter(|site| *site != self.config.site).map(|site| (site, None));
-        let configured =
-            self.configured.borrow().clone().into_iter().map(|peer| (peer.site, Some(peer.endpoint)));
+        let trusted =
+            trusted.into_iter().filter(|site| *site != self.config.site).map(|site| (site, Vec::new()));
+        let configured = super::endpoints(&self.configured.borrow());
         if let Err(error) =
             self.mesh.set_peers(trusted.chain(configured).collect(), &self.tls, &self.shutdown)
         {
@@ -89,11 +90,8 @@ impl Directory {
 
     /// Applies the current records. A target that cannot be used is an error, after the others were applied.
     async fn locate(&self, dns: &Dns, discovery: &Discovery) -> Result<(), Fault> {
-        let permitted = |address: &SocketAddr| {
-            let ip = address.ip().to_canonical();
-            self.config.admits(ip)
-                && (leads_out(ip) || (ip.is_loopback() && self.config.address.is_loopback()))
-        };
+        let permitted =
+            |address: &SocketAddr| permits(&self.config.peer_cidrs, self.config.address, address.ip());
         let (mut targets, mut result) = (Vec::new(), Ok(()));
         for (host, port) in dns.targets(&discovery.name()).await? {
             match dns.addresses(&host, port).await {

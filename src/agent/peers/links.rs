@@ -15,8 +15,8 @@ use super::{Mesh, client};
 
 /// The connection to one peer.
 pub(super) struct Link {
-    /// None if DNS locates the peer.
-    endpoint: Option<String>,
+    /// Empty if DNS locates the peer.
+    endpoints: Vec<String>,
     channel: Channel,
     /// Notified when the peer connects: it is reachable again, so the delay before the next connection to it can end.
     called: Arc<Notify>,
@@ -26,24 +26,23 @@ pub(super) struct Link {
 
 /// Links that do not connect yet.
 pub(super) fn of(
-    peers: impl IntoIterator<Item = (SiteName, Option<String>)>,
+    peers: impl IntoIterator<Item = (SiteName, Vec<String>)>,
     locations: &Arc<Mutex<Locations>>,
     tls: &TlsStore,
 ) -> Result<BTreeMap<SiteName, Link>, DialError> {
-    let link = |(site, endpoint): (SiteName, Option<String>)| {
-        let (peer, fixed, locations) = (site.clone(), endpoint.clone(), Arc::clone(locations));
-        let channel =
-            dial::connect_agent(site.as_str(), move || addresses(&peer, fixed.as_ref(), &locations), tls)?;
-        Ok((site, Link { endpoint, channel, called: Arc::default(), stream: None }))
+    let link = |(site, endpoints): (SiteName, Vec<String>)| {
+        let (peer, fixed, locations) = (site.clone(), endpoints.clone(), Arc::clone(locations));
+        let channel = dial::connect_agent(site.as_str(), move || addresses(&peer, &fixed, &locations), tls)?;
+        Ok((site, Link { endpoints, channel, called: Arc::default(), stream: None }))
     };
     peers.into_iter().map(link).collect()
 }
 
 /// The addresses for the next connection to a peer. One that works is not ended when DNS changes.
-fn addresses(peer: &SiteName, endpoint: Option<&String>, locations: &Mutex<Locations>) -> Vec<String> {
-    match endpoint {
-        Some(endpoint) => vec![endpoint.clone()],
-        None => locations.lock().get(peer).into_iter().flatten().map(ToString::to_string).collect(),
+fn addresses(peer: &SiteName, endpoints: &[String], locations: &Mutex<Locations>) -> Vec<String> {
+    match endpoints {
+        [] => locations.lock().get(peer).into_iter().flatten().map(ToString::to_string).collect(),
+        some => some.to_vec(),
     }
 }
 
@@ -64,14 +63,14 @@ impl Mesh {
     /// Changes the peers. The streams to those that keep their endpoint are not interrupted.
     pub(super) fn set_peers(
         self: &Arc<Self>,
-        peers: BTreeMap<SiteName, Option<String>>,
+        peers: BTreeMap<SiteName, Vec<String>>,
         tls: &TlsStore,
         shutdown: &Shutdown,
     ) -> Result<(), DialError> {
         let mut next = of(peers, &self.locations, tls)?;
         let mut links = self.links.lock();
         for (site, old) in std::mem::take(&mut *links) {
-            match next.get_mut(&site).filter(|new| new.endpoint == old.endpoint) {
+            match next.get_mut(&site).filter(|new| new.endpoints == old.endpoints) {
                 Some(new) => *new = old,
                 None => old.stream.iter().for_each(Shutdown::start),
             }
@@ -89,10 +88,7 @@ impl Mesh {
 
     /// The endpoint of a peer.
     pub(super) fn endpoint(&self, peer: &SiteName) -> Option<String> {
-        self.links
-            .lock()
-            .get(peer)
-            .map(|link| addresses(peer, link.endpoint.as_ref(), &self.locations).join(", "))
+        self.links.lock().get(peer).map(|link| addresses(peer, &link.endpoints, &self.locations).join(", "))
     }
 
     pub(super) fn channel(&self, peer: &SiteName) -> Option<Channel> {

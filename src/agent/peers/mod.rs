@@ -50,7 +50,6 @@ use tokio::sync::watch;
 
 use crate::handle::Handle;
 use crate::metrics::Metrics;
-pub use reach::leads_out;
 pub use server::router;
 
 /// The supported versions of this protocol.
@@ -67,7 +66,7 @@ pub struct Setup {
     /// The id of the mesh.
     pub mesh: String,
     /// The other agents: site and `host:port`.
-    pub peers: Vec<(SiteName, String)>,
+    pub peers: Vec<(SiteName, Vec<String>)>,
     /// Where peers may come from; empty = anywhere.
     pub from: Vec<Cidr>,
     /// A fresh random value.
@@ -164,8 +163,7 @@ impl Mesh {
     /// Creates the mesh without a connection.
     pub fn new(setup: Setup, metrics: Arc<Metrics>) -> Result<Arc<Self>, dial::DialError> {
         let Setup { site, mesh, peers, from, boot, tls, pki, memory, clock } = setup;
-        let (locations, peers) =
-            (Arc::default(), peers.into_iter().map(|(site, endpoint)| (site, Some(endpoint))));
+        let locations = Arc::default();
         let links = Mutex::new(links::of(peers, &locations, &tls)?);
         let highest = durable::read(&memory, HIGHEST).unwrap_or_else(|error| {
             tracing::warn!(error = crate::chain(&error), "cannot read the protocol versions of the peers");
@@ -477,6 +475,6 @@ impl FederationPeers {
 }
 
 /// The sites and addresses of configured peers.
-pub(crate) fn endpoints(peers: &[Peer]) -> Vec<(SiteName, String)> {
-    peers.iter().map(|peer| (peer.site.clone(), peer.endpoint.clone())).collect()
+pub(crate) fn endpoints(peers: &[Peer]) -> Vec<(SiteName, Vec<String>)> {
+    peers.iter().map(|peer| (peer.site.clone(), peer.endpoints())).collect()
 }

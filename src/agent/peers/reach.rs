@@ -1,13 +1,13 @@
 //! Checks whether an address is reachable from each site, before an external etcd is adopted.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::config::Cidr;
 use quorate_api::peer::ReachRequest;
 use quorate_api::peer::peer_client::PeerClient;
+use quorate_api::routes::leads_out;
 use quorate_core::controller::Sender;
 use quorate_core::id::SiteName;
 use quorate_link::transport::Channel;
@@ -16,16 +16,6 @@ use super::Mesh;
 
 /// Timeout for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Whether an address can belong to another site: never one of this host or its link, which are behind access controls of
-/// their own (CVE-2021-25740).
-pub fn leads_out(ip: IpAddr) -> bool {
-    let local = match ip {
-        IpAddr::V4(ip) => ip.is_loopback() || ip.is_link_local() || ip.is_multicast(),
-        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast(),
-    };
-    !local && !ip.is_unspecified()
-}
 
 /// Connects to an address (host:port), within peerCIDRs only, so that the agent cannot be misused to scan networks.
 /// Without peerCIDRs the address must lead out of this host.

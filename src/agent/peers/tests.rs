@@ -65,7 +65,7 @@ async fn pair() -> Pair {
         let setup = Setup {
             site: site.clone(),
             mesh: "m1".to_owned(),
-            peers: vec![(SiteName::new(pki[1 - i].site()).unwrap(), addresses[1 - i].clone())],
+            peers: vec![(SiteName::new(pki[1 - i].site()).unwrap(), vec![addresses[1 - i].clone()])],
             from: vec!["127.0.0.0/8".parse().unwrap()],
             boot: BootId(i as u128),
             tls: tls.clone(),

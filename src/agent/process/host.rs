@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_core::id::{FederationKey, Slot};
-use quorate_link::etcd::peer_port::Permits;
 use quorate_link::shutdown::Shutdown;
+use quorate_link::transport::way::Permits;
 
 use super::{Addresses, ProcessRuntime, Setup};
 use crate::etcd::Listen;

@@ -93,7 +93,7 @@ impl ProcessRuntime {
         let Setup { site, addresses, pki, tls, executable, metrics } = setup;
         let folder = store::folder(&site.state_dir, &federation);
         let external = external_peers(&pki, &folder);
-        let supervisors = Supervisors::new(federation.clone(), tls);
+        let supervisors = Supervisors::new(federation.clone(), tls, Arc::clone(&site));
         let shared = RuntimeState {
             site,
             addresses,

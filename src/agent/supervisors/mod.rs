@@ -5,6 +5,7 @@ pub mod bundles;
 pub mod files;
 mod preflight;
 mod roots;
+pub mod routing;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use quorate_api::config::SiteConfig;
 use quorate_api::document::{self, DocumentError, format};
 use quorate_api::member::member_client::MemberClient;
 use quorate_api::member::{
@@ -37,6 +39,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
+use self::routing::Routing;
 use crate::fault::{ByteStream, Fault, Interrupted};
 
 /// Delay before the next connection: a supervisor that was just started does not listen yet.
@@ -78,8 +81,7 @@ pub struct Supervisors {
     pub(crate) bundles: bundles::Bundles,
     slots: Mutex<BTreeMap<Slot, Box<State>>>,
     version: watch::Sender<Version>,
-    /// Whether the supervisors are to send samples of their etcds.
-    listens: watch::Sender<bool>,
+    pub(crate) routing: Arc<Routing>,
 }
 
 /// Omits a removed incarnation whose directory is in the archive.
@@ -97,14 +99,14 @@ fn refused(status: &tonic::Status) -> Fault {
 
 impl Supervisors {
     /// Creates it without slots. `tls` contains the agent's identity.
-    pub fn new(federation: FederationKey, tls: TlsStore) -> Self {
+    pub fn new(federation: FederationKey, tls: TlsStore, site: Arc<SiteConfig>) -> Self {
         Self {
             federation,
             tls,
             bundles: bundles::Bundles::default(),
             slots: Mutex::default(),
             version: watch::Sender::default(),
-            listens: watch::Sender::default(),
+            routing: Arc::new(Routing::new(site)),
         }
     }
 
@@ -157,7 +159,9 @@ impl Supervisors {
 
     /// Whether supervisors send samples of their etcds. The agent does not need them while it polls the etcds itself.
     pub fn listen(&self, wanted: bool) {
-        self.listens.send_if_modified(|listens| std::mem::replace(listens, wanted) != wanted);
+        self.routing
+            .subscription
+            .send_if_modified(|now| std::mem::replace(&mut now.samples, wanted) != wanted);
     }
 
     /// Has the federation reconciled without a poll of its etcds. A change that concerns all federations of the site
@@ -233,9 +237,9 @@ impl Supervisors {
     }
 
     async fn stream(&self, wanted: &Supervised, channel: Channel) -> Result<(), tonic::Status> {
-        let mut listens = self.listens.subscribe();
-        let samples = *listens.borrow_and_update();
-        let mut reports = Self::watch(&channel, samples).await?;
+        let mut subscription = self.routing.subscription.subscribe();
+        let request = subscription.borrow_and_update().request();
+        let mut reports = Self::watch(&channel, request).await?;
         let result = loop {
             tokio::select! {
                 message = reports.message() => match message {
@@ -248,9 +252,9 @@ impl Supervisors {
                     Err(status) => break Err(status),
                 },
                 // Never fails: `self` holds the sender.
-                _ = listens.changed() => {
-                    let samples = *listens.borrow_and_update();
-                    match Self::watch(&channel, samples).await {
+                _ = subscription.changed() => {
+                    let request = subscription.borrow_and_update().request();
+                    match Self::watch(&channel, request).await {
                         Ok(next) => reports = next,
                         Err(status) => break Err(status),
                     }
@@ -261,10 +265,10 @@ impl Supervisors {
         result
     }
 
-    async fn watch(channel: &Channel, samples: bool) -> Result<Streaming<Report>, tonic::Status> {
+    async fn watch(channel: &Channel, request: WatchRequest) -> Result<Streaming<Report>, tonic::Status> {
         let mut client = MemberClient::new(channel.clone());
         // Boxed: the call ends soon, but the reports continue for months.
-        Ok(Box::pin(async move { client.watch(WatchRequest { samples }).await }).await?.into_inner())
+        Ok(Box::pin(async move { client.watch(request).await }).await?.into_inner())
     }
 
     fn take_report(
@@ -272,6 +276,10 @@ impl Supervisors {
         slot: &Slot,
         Report { format: kind, body, age_ms }: &Report,
     ) -> Result<(), DocumentError> {
+        if kind == format::ROUTES {
+            *self.routing.stored.lock() = document::decode(format::ROUTES, kind, body)?;
+            return Ok(());
+        }
         if kind == format::SAMPLE {
             let sample =
                 (!body.is_empty()).then(|| document::decode(format::SAMPLE, kind, body)).transpose()?;

@@ -100,6 +100,8 @@ struct PeerFile {
     site: String,
     /// The address of its agent: `host:port`.
     endpoint: String,
+    /// Further addresses of that agent, for the time when the first one does not answer.
+    alternatives: Option<Vec<String>>,
 }
 
 /// See [`Discovery`].
@@ -266,7 +268,7 @@ impl Reader {
                 let peers = value.split(',').map(|part| {
                     let part = part.trim();
                     let (site, endpoint) = part.split_once('=').unwrap_or((part, ""));
-                    PeerFile { site: site.to_owned(), endpoint: endpoint.to_owned() }
+                    PeerFile { site: site.to_owned(), endpoint: endpoint.to_owned(), alternatives: None }
                 });
                 file.peers = Some(peers.collect());
             }
@@ -420,7 +422,7 @@ impl Reader {
 
     fn peers(&mut self, peers: Vec<PeerFile>, own: Option<&SiteName>) -> Vec<Peer> {
         let mut found: Vec<Peer> = Vec::new();
-        for (i, PeerFile { site, endpoint }) in peers.into_iter().enumerate() {
+        for (i, PeerFile { site, endpoint, alternatives }) in peers.into_iter().enumerate() {
             let path = format!("peers[{i}].site");
             let Some(site) = self.named(&path, SiteName::new(&site)) else { continue };
             if own == Some(&site) {
@@ -429,11 +431,16 @@ impl Reader {
             if found.iter().any(|peer| peer.site == site) {
                 self.wrong(&path, format!("{site:?} is named twice"));
             }
-            if !is_endpoint(&endpoint) {
-                let message = format!("{endpoint:?} is not host:port, for example \"west.example.com:8443\"");
-                self.wrong(&format!("peers[{i}].endpoint"), message);
+            let alternatives = alternatives.unwrap_or_default();
+            let further =
+                alternatives.iter().enumerate().map(|(k, text)| (format!("alternatives[{k}]"), text));
+            for (field, text) in std::iter::once(("endpoint".to_owned(), &endpoint)).chain(further) {
+                if !is_endpoint(text) {
+                    let message = format!("{text:?} is not host:port, for example \"west.example.com:8443\"");
+                    self.wrong(&format!("peers[{i}].{field}"), message);
+                }
             }
-            found.push(Peer { site, endpoint });
+            found.push(Peer { site, endpoint, alternatives });
         }
         found
     }

@@ -58,6 +58,9 @@ pub struct Kubernetes {
     /// Whether the recommendations of `VerticalPodAutoscaler`s are applied.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub vertical_autoscaling: bool,
+    /// Whether the cluster assigns the user and the groups of pods.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub assigned_ids: bool,
     /// How long the node with the volume of a member has to be deleted before the member is replaced; zero = never.
     #[serde(serialize_with = "duration::write")]
     pub replace_stranded_after: Duration,
@@ -259,6 +262,8 @@ pub(super) struct KubernetesFile {
     /// Whether the agent applies the recommendations of the `VerticalPodAutoscaler` of a federation to its members.
     /// Default: no.
     vertical_autoscaling: Option<bool>,
+    /// Whether the cluster assigns the user and the groups of pods, as OpenShift does. Default: no, they are 65532.
+    assigned_ids: Option<bool>,
     /// How long the node with the volume of a member has to be deleted before the member is replaced on a new volume.
     /// A whole number with `s`, `m` or `h`; `0s` means never. It needs `nodes`. Default: `10m`.
     replace_stranded_after: Option<String>,
@@ -382,6 +387,7 @@ impl KubernetesFile {
             nodes,
             autoscaling,
             vertical_autoscaling,
+            assigned_ids,
             replace_stranded_after,
             trust,
             roots,
@@ -454,6 +460,7 @@ impl KubernetesFile {
             nodes: nodes.unwrap_or(mode == ExposureMode::NodePort),
             autoscaling: autoscaling.unwrap_or(false),
             vertical_autoscaling: vertical_autoscaling.unwrap_or(false),
+            assigned_ids: assigned_ids.unwrap_or(false),
             replace_stranded_after: replace_stranded_after?,
             trust: PathBuf::from(given(trust).unwrap_or_else(|| "/etc/quorate-trust".to_owned())),
             roots: given(roots).map(PathBuf::from),

@@ -92,6 +92,16 @@ pub struct Peer {
     pub site: SiteName,
     /// The address of its agent: `host:port`.
     pub endpoint: String,
+    /// Further addresses of that agent, for the time when the first one does not answer.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alternatives: Vec<String>,
+}
+
+impl Peer {
+    /// All its addresses, in the order in which they are tried.
+    pub fn endpoints(&self) -> Vec<String> {
+        [std::slice::from_ref(&self.endpoint), &self.alternatives].concat()
+    }
 }
 
 /// Reads a configuration file, ignoring the environment.

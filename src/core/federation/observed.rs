@@ -560,7 +560,10 @@ pub struct MemberEndpoint {
     pub seq: u64,
     /// All addresses on which it is reached, sorted.
     pub addresses: Vec<SocketAddr>,
-    /// The same for client applications at other sites, sorted; none while it does not serve them.
+    /// The host names from which they were resolved, each as `host:port`. They stay valid when no agent runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
+    /// The addresses for client applications at other sites, sorted; none while it does not serve them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<SocketAddr>,
     /// Whether these are addresses of a gateway, which tells its members apart by the name in the TLS handshake.

@@ -5,8 +5,7 @@
 mod http;
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ::http::{StatusCode, Uri};
@@ -21,6 +20,7 @@ use tokio_rustls::client::TlsStream;
 use super::client::Member;
 use crate::clock::Clock;
 use crate::tls::EtcdTls;
+use crate::transport::way::{Permits, Way};
 use crate::transport::{DialError, dial};
 
 /// How long one request may take.
@@ -38,12 +38,6 @@ pub enum Error {
     /// No connection.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// Members are not permitted at this address, whichever site published it.
-    #[error("{address} has no address that is permitted for members")]
-    Outside {
-        /// The address as it was given.
-        address: String,
-    },
     /// The connection broke. In TLS 1.3 this is also the error if the member rejects the client certificate.
     #[error("the connection broke, or the member rejected the client certificate")]
     Connection(#[source] std::io::Error),
@@ -104,15 +98,13 @@ pub struct PeerHashKv {
     pub hash_revision: i64,
 }
 
-/// Which addresses are permitted for members.
-pub type Permits = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
-
 /// The peer port of one member. The connection of the last probe is kept for the next one. Concurrent calls get their
 /// own connections, and so does a hash, which takes long and is requested once an hour.
 pub struct PeerPort {
     authority: String,
     address: String,
     permits: Option<Permits>,
+    way: Option<Box<dyn Fn() -> Way + Send + Sync>>,
     name: ServerName<'static>,
     tls: EtcdTls,
     clock: Clock,
@@ -135,6 +127,7 @@ impl PeerPort {
             name: dial::server_name(authority.host()).ok_or_else(bad)?,
             address: authority.to_string(),
             permits: None,
+            way: None,
             authority: authority.to_string(),
             tls,
             clock: Clock::start(),
@@ -153,6 +146,13 @@ impl PeerPort {
     #[must_use]
     pub fn only(mut self, permits: Permits) -> Self {
         self.permits = Some(permits);
+        self
+    }
+
+    /// Tries the published addresses first, which `way` returns for each new connection.
+    #[must_use]
+    pub fn by(mut self, way: impl Fn() -> Way + Send + Sync + 'static) -> Self {
+        self.way = Some(Box::new(way));
         self
     }
 
@@ -235,16 +235,11 @@ impl PeerPort {
         Ok(Answer { cluster_id, body, local })
     }
 
-    async fn connect(&self) -> Result<TlsStream<TcpStream>, Error> {
-        let Some(permits) = &self.permits else { return self.dial(&self.address).await };
-        let outside = || Error::Outside { address: self.address.clone() };
-        let mut found = tokio::net::lookup_host(&self.address).await.map_err(|_| outside())?;
-        let permitted = found.find(|address| permits(address.ip())).ok_or_else(outside)?;
-        self.dial(&permitted.to_string()).await
-    }
-
-    async fn dial(&self, address: &str) -> Result<TlsStream<TcpStream>, Error> {
-        Ok(dial::dial(address, self.name.clone(), self.tls.configs().http).await?)
+    /// Opens a connection, and completes the handshake.
+    pub async fn connect(&self) -> Result<TlsStream<TcpStream>, Error> {
+        let way = self.way.as_ref().map(|way| way()).unwrap_or_default();
+        let connect = way.connect(&self.address, self.permits.as_ref());
+        Ok(dial::secure(&self.address, connect, self.name.clone(), self.tls.configs().http).await?)
     }
 }
 

@@ -12,6 +12,7 @@ use rustls::{ClientConfig, ServerConfig};
 use super::parsed::{Digest, Parsed, hash};
 use super::store::Error;
 use super::{ExternalTls, crypto, pem};
+use crate::options::Certificates;
 use crate::pki::Pair;
 
 /// Roots and a client leaf that are read again for each new connection, as etcd itself does; cheap to clone.
@@ -31,6 +32,7 @@ enum Files {
     /// For an etcd that quorate runs: roots, and the client leaf.
     Own(PathBuf, Pair),
     External(ExternalTls),
+    Peer(ExternalTls),
 }
 
 #[derive(Debug)]
@@ -56,6 +58,13 @@ impl EtcdTls {
     /// Loads the files for an external etcd.
     pub fn external(files: ExternalTls) -> Result<Self, Error> {
         Self::of(Files::External(files))
+    }
+
+    /// Loads the files with which an etcd dials its peers. Their roots are constrained by a mailbox, which rustls cannot
+    /// check. So only the name of the server shows its federation, as in the probes of an agent.
+    pub fn of_peer(files: &Certificates) -> Result<Self, Error> {
+        let (roots, leaf) = (Some(files.peer_roots.clone()), Some(files.peer_client()));
+        Self::of(Files::Peer(ExternalTls { roots, leaf, unverified: false }))
     }
 
     fn of(files: Files) -> Result<Self, Error> {
@@ -94,7 +103,7 @@ impl Files {
     fn read(&self) -> Result<Vec<Vec<u8>>, Error> {
         let paths = match self {
             Self::Own(roots, leaf) => vec![roots, &leaf.cert, &leaf.key],
-            Self::External(files) => files.files(),
+            Self::External(files) | Self::Peer(files) => files.files(),
         };
         paths.into_iter().map(|path| Ok(pem::read(path)?)).collect()
     }
@@ -103,7 +112,8 @@ impl Files {
         let text = |number: usize| texts.get(number).map(Vec::as_slice).unwrap_or_default();
         let mut config = match self {
             Self::Own(roots, leaf) => own(roots, leaf, [0, 1, 2].map(text))?,
-            Self::External(files) => files.config(texts)?,
+            Self::External(files) => files.config(texts, true)?,
+            Self::Peer(files) => files.config(texts, false)?,
         };
         config.resumption = Resumption::disabled();
         let mut grpc = config.clone();

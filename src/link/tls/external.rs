@@ -33,12 +33,15 @@ impl ExternalTls {
         self.roots.iter().chain(leaf).collect()
     }
 
-    pub(super) fn config(&self, texts: &[Vec<u8>]) -> Result<ClientConfig, Error> {
+    pub(super) fn config(&self, texts: &[Vec<u8>], constrained: bool) -> Result<ClientConfig, Error> {
         let mut texts = texts.iter().map(Vec::as_slice);
-        let (roots, named) = match &self.roots {
+        let (mut roots, named) = match &self.roots {
             Some(path) => pem::anchors(path, texts.next().unwrap_or_default())?,
             None => (host_roots(), Vec::new()),
         };
+        for root in roots.roots.iter_mut().filter(|_| !constrained) {
+            root.name_constraints = None;
+        }
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto::provider());
         let verifier = ServerVerifier { named, below: verifier.build().ok(), unverified: self.unverified };
         let config = crypto::external_client(Arc::new(verifier))?;

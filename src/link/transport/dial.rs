@@ -17,14 +17,13 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 use super::Channel;
+use super::way::ATTEMPT_DELAY;
 use crate::identity::Identity;
 use crate::tls::TlsStore;
 use crate::tls::verify::{distrust, reason};
 
 /// How long TCP and TLS may take together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The head start of each address over the next one (RFC 8305).
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Why a connection failed. Nothing was sent to the service behind it.
 #[derive(Debug, thiserror::Error)]
@@ -177,7 +176,8 @@ pub(crate) fn plain(address: &str) -> Result<Channel, DialError> {
     let dial = move || -> BoxFuture<'static, _> {
         let address = Arc::clone(&address);
         Box::pin(async move {
-            let stream = tokio::time::timeout(CONNECT_TIMEOUT, tcp(&address)).await;
+            let stream =
+                tokio::time::timeout(CONNECT_TIMEOUT, tcp(&address, TcpStream::connect(&*address))).await;
             stream
                 .unwrap_or_else(|_| Err(DialError::Timeout { address: address.to_string() }))
                 .map(Either::Right)
@@ -198,11 +198,19 @@ pub(crate) async fn dial(
     name: ServerName<'static>,
     config: Arc<ClientConfig>,
 ) -> Result<TlsStream<TcpStream>, DialError> {
+    secure(address, TcpStream::connect(address), name, config).await
+}
+
+/// The same for a connection that is made in another way.
+pub(crate) async fn secure(
+    address: &str,
+    connect: impl Future<Output = io::Result<TcpStream>>,
+    name: ServerName<'static>,
+    config: Arc<ClientConfig>,
+) -> Result<TlsStream<TcpStream>, DialError> {
     let attempt = async {
-        TlsConnector::from(config).connect(name, tcp(address).await?).await.map_err(|error| DialError::Tls {
-            address: address.to_owned(),
-            reason: reason(&error),
-            distrust: distrust(&error),
+        TlsConnector::from(config).connect(name, tcp(address, connect).await?).await.map_err(|error| {
+            DialError::Tls { address: address.to_owned(), reason: reason(&error), distrust: distrust(&error) }
         })
     };
     tokio::time::timeout(CONNECT_TIMEOUT, attempt)
@@ -210,9 +218,12 @@ pub(crate) async fn dial(
         .unwrap_or_else(|_| Err(DialError::Timeout { address: address.to_owned() }))
 }
 
-async fn tcp(address: &str) -> Result<TcpStream, DialError> {
+async fn tcp(
+    address: &str,
+    connect: impl Future<Output = io::Result<TcpStream>>,
+) -> Result<TcpStream, DialError> {
     let failed = |source| DialError::Tcp { address: address.to_owned(), source };
-    let stream = TcpStream::connect(address).await.map_err(failed)?;
+    let stream = connect.await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     rustix::net::sockopt::set_socket_keepalive(&stream, true).map_err(|errno| failed(errno.into()))?;
     Ok(stream)

@@ -4,7 +4,9 @@ mod channel;
 pub mod clients;
 pub mod dial;
 mod exchange;
+pub mod relay;
 pub mod serve;
+pub mod way;
 
 pub use channel::Channel;
 pub use dial::{DialError, connect};

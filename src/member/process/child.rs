@@ -55,6 +55,16 @@ impl Child {
     /// Starts etcd through the helper. Call it on the main thread: the parent-death signal is bound to the calling
     /// thread.
     pub fn spawn(etcd: &Path, args: &[String], log: File) -> io::Result<Self> {
+        Self::spawn_with(etcd, args, &[], log)
+    }
+
+    /// The same with further variables.
+    pub fn spawn_with(
+        etcd: &Path,
+        args: &[String],
+        variables: &[(&str, String)],
+        log: File,
+    ) -> io::Result<Self> {
         let errors = log.try_clone()?;
         let child = subprocess::command()?
             .args([SUBCOMMAND, "--", &std::process::id().to_string()])
@@ -62,6 +72,7 @@ impl Child {
             .args(args)
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| inherited(&name.to_string_lossy())))
+            .envs(variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)

@@ -41,7 +41,7 @@ pub fn ports_free(options: &Options, permit: &Permit) -> Result<(), Reason> {
 }
 
 /// Where etcd listens for peers: on the port of its slot, unless its peer URL is being changed.
-fn peer_ports(options: &Options, permit: &Permit) -> Vec<u16> {
+pub(crate) fn peer_ports(options: &Options, permit: &Permit) -> Vec<u16> {
     match permit.grant.settings.peer_ports.as_slice() {
         [] => vec![options.ports.peer],
         ports => ports.to_vec(),
@@ -116,6 +116,17 @@ pub fn arguments(
         extra: further.collect(),
     };
     Ok(flags.render()?)
+}
+
+/// The variables that make etcd reach its peers through a proxy. Its gRPC clients would use that too: the one behind
+/// its JSON API, which calls its own client port, and the one that sends traces.
+pub fn through(proxy: SocketAddr, options: &Options, permit: &Permit) -> [(&'static str, String); 2] {
+    let flags = permit.grant.settings.flags.iter();
+    let traces =
+        flags.filter_map(|flag| flag.strip_prefix("distributed-tracing-address=")?.rsplit('/').next());
+    let direct: Vec<_> =
+        traces.map(str::to_owned).chain([options.address(options.ports.client).to_string()]).collect();
+    [("HTTPS_PROXY", format!("http://{proxy}")), ("NO_PROXY", direct.join(","))]
 }
 
 /// The size of the existing database.

@@ -41,6 +41,8 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::guard::{self, StartMode, Verdict};
+use crate::peers::Peers;
+use crate::peers::proxy::{self, Proxy};
 use crate::process::child::Child;
 use crate::process::logs::Logs;
 use crate::process::{command, fatal};
@@ -133,10 +135,15 @@ impl Service {
         };
 
         let options = Arc::new(options);
+        let peers = Arc::new(Peers::load(Arc::clone(&options)));
+        let proxy = Proxy::start(Arc::clone(&peers))
+            .map_err(|source| Error::Listen { address: proxy::ADDRESS, source })?;
+        shutdown.spawn_until(Arc::clone(&peers).keep());
         let (requests, queue) = mpsc::channel(QUEUE);
         let (release, (leaving, leaves)) = (remote::Release::new(0), channel::channel(false));
         let moved = Clients { after: clients.after, leaving, release: release.clone() };
-        let (supervisor, report) = Supervisor::new(options.clone(), moved, shutdown.clone(), queue, lock);
+        let (supervisor, report) =
+            Supervisor::new(options.clone(), moved, proxy, shutdown.clone(), queue, lock);
         if let Some(listener) = remote_listener {
             let etcd = options.address(options.ports.client);
             let (report, release) = (report.clone(), release.subscribe());
@@ -156,7 +163,7 @@ impl Service {
             leaves,
             shutdown.clone(),
         ));
-        let router = api::router(options, requests, report, release, shutdown.clone());
+        let router = api::router(options, requests, report, release, peers, shutdown.clone());
         let admit = Admit::Only(Identity::agent(site));
         let serve = transport::serve(
             api_listener,
@@ -214,6 +221,7 @@ enum Event {
 struct Supervisor {
     options: Arc<Options>,
     clients: Clients,
+    proxy: Proxy,
     volume: Volume,
     lock: Lock,
     arrivals: returned::Arrivals,
@@ -252,6 +260,7 @@ impl Supervisor {
     fn new(
         options: Arc<Options>,
         clients: Clients,
+        proxy: Proxy,
         shutdown: Shutdown,
         queue: mpsc::Receiver<Request>,
         lock: Lock,
@@ -263,6 +272,7 @@ impl Supervisor {
             left: volume.left(),
             options,
             clients,
+            proxy,
             volume,
             lock,
             arrivals: returned::Arrivals::default(),
@@ -455,8 +465,14 @@ impl Supervisor {
         // This comes last, so that a missing program or file does not use up the only start of a joiner.
         permit.begin(&self.volume).map_err(|error| problem(&error))?;
         self.incarnation = Some(permit.incarnation.clone());
-        let child = Child::spawn(&etcd, &args, log)
-            .map_err(|error| host::refused(format_args!("cannot start {}", etcd.display()), &error))?;
+        self.proxy.peers.starting(permit);
+        let child = Child::spawn_with(
+            &etcd,
+            &args,
+            &command::through(self.proxy.address, &self.options, permit),
+            log,
+        )
+        .map_err(|error| host::refused(format_args!("cannot start {}", etcd.display()), &error))?;
         let now_ms = self.clock.now_ms();
         self.starts += 1;
         let joiner = (permit.how == StartMode::Join).then(Joiner::default);

@@ -619,7 +619,8 @@ async fn reported() {
     member.until("running", |report| report.process == Process::Running).await;
 
     // On request the stream also contains samples of etcd's status, and later only that they are unchanged.
-    let mut reported = api.watch(WatchRequest { samples: true }).await.unwrap().into_inner();
+    let mut reported =
+        api.watch(WatchRequest { samples: true, routes: Vec::new() }).await.unwrap().into_inner();
     let mut next = async || loop {
         let message = tokio::time::timeout(Duration::from_secs(20), reported.next()).await.unwrap();
         let report = message.unwrap().unwrap();
