@@ -53,6 +53,7 @@ mesh:
   # -- The other clusters: `name`, `endpoint` (host:port of its mesh Service) and, if known already, `bundle`: its CA roots
   # as PEM, `agent`, `peer` and `client`. Certificates only, never a key. `kubectl quorate mesh connect` adds what is missing:
   # the bundle, and as the endpoint the address of that cluster's load balancer. An entry for this cluster is ignored, so one list serves all.
+  # `alternatives` lists further endpoints of a cluster, such as its other nodes.
   peers: []
   # - name: west
   #   endpoint: west.example.com:8443
@@ -110,6 +111,9 @@ mesh:
     routeVersion: v1
     # -- Number of the chart's replicas. They get the node selector, tolerations, priority and security context of the agents.
     replicas: 2
+    # -- How long a new replica is ready before an old one stops. With two replicas a load balancer has twice this time to learn the
+    # first new one.
+    minReadySeconds: 30
     # -- Resources of a replica.
     resources:
       requests:
@@ -204,7 +208,7 @@ members:
   priorityClassName: ""
   # -- Their runtime class.
   runtimeClassName: ""
-  # -- Their ServiceAccount, which gives them no token; empty = `default`. On OpenShift it needs an SCC that admits uid 65532.
+  # -- Their ServiceAccount, which gives them no token; empty = `default`. On OpenShift without `assignedIds` it needs the SCC nonroot-v2.
   serviceAccountName: ""
   # -- Security context of their pods, such as `runAsUser`, `runAsGroup` and `fsGroup`; merged over the default (65532, not root).
   # Set the user before members exist: their files belong to the user that wrote them.
@@ -289,8 +293,11 @@ scope: Cluster
 # -- The namespaces with scope Namespaces. They must exist.
 namespaces: []
 # -- Whether this is OpenShift, which requires two more permissions: writing EndpointSlices manually, and setting finalizers on
-# owners. The pods need an SCC that admits uid 65532, such as nonroot-v2.
+# owners.
 openshift: false
+# -- Whether the cluster assigns the user and the groups of all pods, as OpenShift's SCC restricted-v2 does. Otherwise they are 65532, for
+# which OpenShift needs an SCC such as nonroot-v2. Set it before the first start: files belong to the user that wrote them.
+assignedIds: false
 
 # A ValidatingAdmissionPolicy against accidental changes and deletions of the agent's objects. To change one on purpose, first
 # annotate it with quorate.dev/unprotected=true.

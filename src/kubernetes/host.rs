@@ -49,7 +49,7 @@ impl Host for KubernetesHost {
             );
             let listens = Arc::new(runtime.listen());
             let runtime = Arc::new(runtime);
-            // No address filter: peer URLs name local Services, whose slices contain permitted addresses only.
+            // No address filter: peer URLs name local Services, and published addresses have a filter of their own.
             let opened = Box::pin(site.open(federation, Arc::clone(&runtime), records, listens, None)).await;
             site.shutdown
                 .spawn_until(Arc::clone(&runtime).follow_users(users.clone(), opened.handle.clone()));

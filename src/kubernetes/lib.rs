@@ -11,11 +11,9 @@
 //! | [`members`] | single requests for pods, Secrets and Jobs |
 //! | [`watch`], `declared` | caches of the `FederatedEtcd`s, their objects, pods, nodes and autoscalers |
 //! | [`objects`] | pure functions that build what is applied |
-//! | [`connect`] | `quorate mesh connect` |
 
 pub mod active;
 pub mod client;
-pub mod connect;
 mod declared;
 pub mod gateway;
 mod host;

@@ -47,7 +47,9 @@ pub const KIND: &str = "quorate.dev/kind";
 pub(crate) const USER: &str = "quorate.dev/user";
 /// The label of all objects that quorate manages.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// Its value.
+/// Another label that they all have.
+pub(crate) const PART_OF: &str = "app.kubernetes.io/part-of";
+/// The value of both.
 pub const QUORATE: &str = "quorate";
 /// The end of the name of the chart's gateway, and of each Service behind a gateway: `X-gateway` serves the host `X`.
 pub const GATEWAY_SUFFIX: &str = "-gateway";
@@ -75,6 +77,8 @@ pub(crate) const COMPONENT: &str = "app.kubernetes.io/component";
 pub(crate) const SERVING: &str = "member";
 /// [`COMPONENT`] of a pod whose member is about to be removed: clients are routed to other members immediately.
 pub(crate) const LEAVING: &str = "leaving-member";
+/// Annotation that OVN-Kubernetes gives each pod of its network.
+pub(crate) const OVN: &str = "k8s.ovn.org/pod-networks";
 /// Label with the zone of a node.
 pub const NODE_ZONE: &str = "topology.kubernetes.io/zone";
 /// Annotation on the Service of a slot with its zone, which the name of a slot does not contain.
@@ -120,7 +124,7 @@ pub(crate) fn labels(federation: &ObjectName) -> BTreeMap<String, String> {
     [
         ("app.kubernetes.io/name", "etcd"),
         ("app.kubernetes.io/instance", federation.as_str()),
-        ("app.kubernetes.io/part-of", QUORATE),
+        (PART_OF, QUORATE),
         (MANAGED_BY, QUORATE),
         (FEDERATION, federation.as_str()),
     ]

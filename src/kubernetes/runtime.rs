@@ -83,7 +83,7 @@ impl KubernetesRuntime {
             reconciler,
             external: external_peers(&site.pki, &folder),
             folder,
-            supervisors: Supervisors::new(federation.clone(), site.tls.clone()),
+            supervisors: Supervisors::new(federation.clone(), site.tls.clone(), Arc::clone(&site.config)),
             validity: ValidityCache::default(),
             trusts: Mutex::default(),
             certificate: Mutex::default(),

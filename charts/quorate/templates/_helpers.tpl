@@ -198,8 +198,11 @@ discovery: {{ toJson .Values.mesh.discovery }}
 peers:
   {{- range . }}
   - site: {{ .name | quote }}
-    {{- /* Without an endpoint: the Service that `kubectl quorate mesh connect` creates (src/kubernetes/connect/address.rs). */}}
+    {{- /* Without an endpoint: the Service that `kubectl quorate mesh connect` creates (src/cli/cmd/mesh/connect/address.rs). */}}
     endpoint: {{ .endpoint | default (printf "%s-peer-%s.%s.svc:8443" (include "quorate.fullname" $) .name (include "quorate.namespace" $)) | quote }}
+    {{- with .alternatives }}
+    alternatives: {{ toJson . }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- with .Values.mesh.peerCIDRs }}
@@ -292,6 +295,9 @@ kubernetes:
   {{- end }}
   {{- if include "quorate.verticalAutoscaling" . }}
   verticalAutoscaling: true
+  {{- end }}
+  {{- if .Values.assignedIds }}
+  assignedIds: true
   {{- end }}
   trust: /etc/quorate-trust
   {{- if or .Values.mesh.issuerRef.name .Values.mesh.providedRoots }}

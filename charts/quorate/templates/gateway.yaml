@@ -24,6 +24,9 @@ metadata:
 spec:
   replicas: {{ $gateway.replicas }}
   revisionHistoryLimit: 3
+  {{- with $gateway.minReadySeconds }}
+  minReadySeconds: {{ . }}
+  {{- end }}
   strategy:
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
   selector:
@@ -49,6 +52,7 @@ spec:
         {{- end }}
       {{- end }}
       {{- $ours := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "seccompProfile" (dict "type" "RuntimeDefault") }}
+      {{- if .Values.assignedIds }}{{ $ours = omit $ours "runAsUser" "runAsGroup" }}{{ end }}
       securityContext:
         {{- mergeOverwrite $ours .Values.podSecurityContext | toYaml | nindent 8 }}
       containers:

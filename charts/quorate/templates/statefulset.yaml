@@ -46,6 +46,7 @@ spec:
       {{- /* OnRootMismatch avoids a check of all files in a large volume at each start. */}}
       {{- $ours := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 "fsGroupChangePolicy" "OnRootMismatch" }}
       {{- $_ := set $ours "seccompProfile" (dict "type" "RuntimeDefault") }}
+      {{- if and .Values.assignedIds (not .Values.backups.storage.hostPath) }}{{ $ours = omit $ours "runAsUser" "runAsGroup" "fsGroup" }}{{ end }}
       securityContext:
         {{- mergeOverwrite $ours .Values.podSecurityContext | toYaml | nindent 8 }}
       {{- with .Values.runtimeClassName }}

@@ -1,52 +1,23 @@
-//! One connection through the gateway: its name is read, and its bytes are copied unchanged.
+//! The beginning of a connection through the gateway: its name is read, and its backend is dialled.
 
-use std::cell::Cell;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use quorate_link::transport::dial::CONNECT_TIMEOUT;
-use rustix::net::sockopt;
-use rustix::pipe::{self, PipeFlags, SpliceFlags};
+use quorate_link::transport::relay;
 use rustls::server::Acceptor;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
 
 use super::routes::Hello;
 
 /// Several times the size of a ClientHello with post-quantum keys.
 const MAX_HELLO: usize = 16 << 10;
-const PIPE_SIZE: usize = 256 << 10;
-/// The interval of TCP keepalives, which end the connections of a lost node.
-const KEEPALIVE: Duration = Duration::from_secs(15);
+/// The connections of peers end when a side has been silent for so long: raft does not notice a lost node by itself.
+const PEER_DEAD_AFTER: Duration = Duration::from_secs(15);
 /// How long a peer of a stopped member waits for the end of its connection. etcd has no backoff of its own, and
 /// begins a TLS handshake at each attempt because the gateway has accepted the connection.
 const PEER_BACKOFF: Duration = Duration::from_secs(2);
-
-thread_local! {
-    /// Nearly all of many thousand connections are idle at any moment, so they share an empty pipe.
-    static SPARE: Cell<Option<Pipe>> = const { Cell::new(None) };
-}
-
-/// Takes bytes from one socket to another without a copy.
-struct Pipe {
-    reader: OwnedFd,
-    writer: OwnedFd,
-}
-
-impl Pipe {
-    fn new() -> io::Result<Self> {
-        let (reader, writer) = pipe::pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-        // The kernel limits the pipes of a user, and a smaller one works too.
-        pipe::fcntl_setpipe_size(&writer, PIPE_SIZE).ok();
-        Ok(Self { reader, writer })
-    }
-}
-
-fn splice(from: impl AsFd, to: impl AsFd) -> io::Result<usize> {
-    Ok(pipe::splice(from, None, to, None, PIPE_SIZE, SpliceFlags::NONBLOCK)?)
-}
 
 /// Reads the ClientHello. Returns it with all bytes that were read.
 pub(super) async fn hello(client: &mut TcpStream) -> io::Result<(Hello, Vec<u8>)> {
@@ -83,51 +54,17 @@ pub(super) async fn connect(backend: &str, hello: &Hello) -> io::Result<TcpStrea
     }
 }
 
-/// Sends the `first` bytes of the client, and then copies in both directions until the backend ends the connection.
-pub(super) async fn forward(mut client: TcpStream, mut backend: TcpStream, first: Vec<u8>) -> io::Result<()> {
-    for stream in [&client, &backend] {
-        stream.set_nodelay(true)?;
-        sockopt::set_socket_keepalive(stream, true)?;
-        sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
-        sockopt::set_tcp_keepintvl(stream, KEEPALIVE)?;
-    }
-    backend.write_all(&first).await?;
-    drop(first);
-    let ((from_client, to_client), (from_backend, to_backend)) = (client.split(), backend.split());
-    let (mut requests, mut answers) =
-        (std::pin::pin!(copy(from_client, to_backend)), std::pin::pin!(copy(from_backend, to_client)));
-    // The other direction gets time for its last bytes, but no side can keep a half-closed connection.
-    let rest = tokio::select! {
-        done = &mut requests => done.map(|()| answers),
-        done = &mut answers => done.map(|()| requests),
-    };
-    tokio::time::timeout(KEEPALIVE, rest?).await?
-}
-
-async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
-    loop {
-        from.readable().await?;
-        let (source, target, pipe) = (from.as_ref(), to.as_ref(), SPARE.take().map_or_else(Pipe::new, Ok)?);
-        let read = source.try_io(Interest::READABLE, || splice(source, &pipe.writer));
-        let mut unsent = *read.as_ref().unwrap_or(&0);
-        // An error or a cancellation closes the pipe, so that no other connection gets its bytes.
-        while unsent > 0 {
-            unsent -= target.async_io(Interest::WRITABLE, || splice(&pipe.reader, target)).await?;
-        }
-        SPARE.set(Some(pipe));
-        match read {
-            Ok(0) => return to.shutdown().await,
-            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
-            _ => {}
-        }
-        // A raft snapshot must not delay the heartbeats of other federations.
-        tokio::task::consume_budget().await;
-    }
+/// Sets the options of both sockets of a connection.
+pub(super) fn configure(both: [&TcpStream; 2], hello: &Hello) -> io::Result<()> {
+    both.into_iter()
+        .try_for_each(|stream| relay::configure(stream, (!hello.http2).then_some(PEER_DEAD_AFTER)))
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+
+    use tokio::io::AsyncWriteExt as _;
 
     use super::*;
 
@@ -175,58 +112,5 @@ mod tests {
         let (mut client, mut gateway) = pair().await;
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         assert!(hello(&mut gateway).await.is_err());
-    }
-
-    #[tokio::test]
-    async fn the_unsent_bytes_of_a_connection_reach_no_other() {
-        for cancelled in [false, true] {
-            let ((mut client, front), (back, backend)) = (pair().await, pair().await);
-            let mut stuck = Box::pin(forward(front, back, Vec::new()));
-            // The backend reads nothing, so the connection keeps the pipe in the end.
-            let fill = async {
-                let chunk = vec![1; 1 << 20];
-                while let Ok(written) =
-                    tokio::time::timeout(Duration::from_millis(200), client.write_all(&chunk)).await
-                {
-                    written.unwrap();
-                }
-            };
-            tokio::select! {
-                ended = &mut stuck => panic!("{ended:?}"),
-                () = fill => {}
-            }
-            drop(backend);
-            assert!(cancelled || (&mut stuck).await.is_err());
-            drop(stuck);
-
-            let ((mut client, mut front), (mut back, mut backend)) = (pair().await, pair().await);
-            client.write_all(b"own").await.unwrap();
-            drop(client);
-            let mut received = Vec::new();
-            tokio::try_join!(copy(front.split().0, back.split().1), backend.read_to_end(&mut received))
-                .unwrap();
-            assert!(received == b"own");
-        }
-    }
-
-    #[tokio::test]
-    async fn all_bytes_arrive_at_a_slow_reader() {
-        let ((mut client, front), (back, mut backend)) = (pair().await, pair().await);
-        sockopt::set_socket_send_buffer_size(&back, 64 << 10).unwrap();
-        let sent: Vec<u8> = (0..1_u32 << 20).flat_map(u32::to_le_bytes).collect();
-        let ((mut from, mut to), mut received) = (client.split(), Vec::new());
-        let echo = async move {
-            let (mut from, mut to) = backend.split();
-            tokio::io::copy(&mut from, &mut to).await
-        };
-        let write = async { to.write_all(&sent[10..]).await.and(to.shutdown().await) };
-        tokio::try_join!(
-            forward(front, back, sent[..10].to_vec()),
-            echo,
-            write,
-            from.read_to_end(&mut received)
-        )
-        .unwrap();
-        assert!(received == sent);
     }
 }

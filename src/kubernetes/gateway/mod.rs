@@ -24,6 +24,7 @@ use quorate_api::config::Cidr;
 use quorate_link::repeats::Repeats;
 use quorate_link::shutdown::Shutdown;
 use quorate_link::transport::dial::CONNECT_TIMEOUT;
+use quorate_link::transport::relay;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -36,7 +37,7 @@ use crate::watch::index::PAGE;
 /// A connection that has not sent its name is closed after this many newer ones, so silent ones cannot keep others out.
 const MAX_PENDING: usize = 1_024;
 /// How long connections are still accepted after the signal to stop, until load balancers send them elsewhere.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN: Duration = Duration::from_secs(15);
 
 /// The settings of a gateway.
 #[derive(Debug)]
@@ -147,7 +148,7 @@ impl Gateway {
                 // Boxed: the connection may last for months, and needs none of this then.
                 let dialled = Box::pin(gateway.dial(&mut client, source, displaced)).await;
                 let error = match dialled {
-                    Ok((backend, first)) => connection::forward(client, backend, first).await.err(),
+                    Ok((backend, first)) => relay::forward(client, backend, first).await.err(),
                     // The others are health checks of load balancers.
                     Err(error)
                         if error.kind() == io::ErrorKind::Other
@@ -190,7 +191,7 @@ impl Gateway {
             io::Error::other(format!("{name:?} is neither the agent nor a member of this site"))
         })?;
         match connection::connect(&backend, &hello).await {
-            Ok(backend) => Ok((backend, first)),
+            Ok(backend) => connection::configure([client, &backend], &hello).map(|()| (backend, first)),
             Err(error) => Err(io::Error::other(format!("{name} does not answer at {backend}: {error}"))),
         }
     }

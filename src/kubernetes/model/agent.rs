@@ -61,7 +61,7 @@ impl Agent {
             cache: ClusterCache::new(),
             queue: Queue::default(),
         });
-        *context.cache.gateway.lock() = vec!["10.2.0.1:8443".parse().unwrap()];
+        context.cache.gateway.lock().addresses = vec!["10.2.0.1:8443".parse().unwrap()];
         let (server, federation, shutdown) = (server.clone(), federation.clone(), Shutdown::new());
         let this = Arc::new(Self {
             context: Arc::clone(&context),

@@ -55,7 +55,14 @@ pub(super) fn endpoint(slot: &Slot, seq: u64, gateway: bool) -> MemberEndpoint {
     let host =
         format!("10.{}.{}.{}", slot.site.as_str().len(), if gateway { 0 } else { slot.ordinal }, seq % 200);
     let at = |port: u16| vec![SocketAddr::new(host.parse().unwrap(), if gateway { 8443 } else { port })];
-    MemberEndpoint { slot: slot.clone(), seq, addresses: at(2380), clients: at(2379), gateway }
+    MemberEndpoint {
+        slot: slot.clone(),
+        seq,
+        addresses: at(2380),
+        hosts: Vec::new(),
+        clients: at(2379),
+        gateway,
+    }
 }
 
 /// A name, the settings of the site, and a spec.

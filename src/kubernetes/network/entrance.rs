@@ -52,10 +52,13 @@ impl Entrance {
         Self { hosts: host.map_or(self.hosts, |host| vec![host.to_owned()]), ..self }
     }
 
-    /// The first host with the port, as the endpoint of a peer.
-    pub fn endpoint(&self) -> Option<String> {
-        let (host, port) = (self.hosts.first()?, self.port);
-        Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    /// Each host with the port, as the endpoints of a peer.
+    pub fn endpoints(&self) -> Vec<String> {
+        let port = self.port;
+        let endpoint = |host: &String| {
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        };
+        self.hosts.iter().map(endpoint).collect()
     }
 }
 
@@ -68,15 +71,18 @@ fn each_kind_of_object_names_its_endpoint() {
         Entrance::of_service(&json!({"spec": spec, "status": {"loadBalancer": {"ingress": ingress}}}), &nodes)
             .unwrap()
     };
-    assert_eq!(service("LoadBalancer", json!([])).endpoint(), None);
-    assert_eq!(service("LoadBalancer", json!([{"ip": "fd00::1"}])).endpoint().unwrap(), "[fd00::1]:8443");
-    assert_eq!(service("LoadBalancer", json!([{"hostname": "lb.test"}])).endpoint().unwrap(), "lb.test:8443");
-    assert_eq!(service("NodePort", json!([])).endpoint().unwrap(), "10.0.0.1:30001");
-    assert_eq!(service("ClusterIP", json!([])).at(Some("nat.test")).endpoint().unwrap(), "nat.test:8443");
+    assert_eq!(service("LoadBalancer", json!([])).endpoints(), [""; 0]);
+    assert_eq!(service("LoadBalancer", json!([{"ip": "fd00::1"}])).endpoints(), ["[fd00::1]:8443"]);
+    assert_eq!(
+        service("LoadBalancer", json!([{"hostname": "lb.test"}, {"ip": "192.0.2.2"}])).endpoints(),
+        ["lb.test:8443", "192.0.2.2:8443"]
+    );
+    assert_eq!(service("NodePort", json!([])).endpoints(), ["10.0.0.1:30001"]);
+    assert_eq!(service("ClusterIP", json!([])).at(Some("nat.test")).endpoints(), ["nat.test:8443"]);
     let listeners =
         ["Terminate", "Passthrough"].map(|mode| json!({"name": mode, "port": 443, "tls": {"mode": mode}}));
     let gateway =
         json!({"spec": {"listeners": listeners}, "status": {"addresses": [{"value": "192.0.2.1"}]}});
     assert_eq!(Entrance::of_listener(&gateway, "Terminate"), None);
-    assert_eq!(Entrance::of_listener(&gateway, "Passthrough").unwrap().endpoint().unwrap(), "192.0.2.1:443");
+    assert_eq!(Entrance::of_listener(&gateway, "Passthrough").unwrap().endpoints(), ["192.0.2.1:443"]);
 }

@@ -18,7 +18,7 @@ use super::exposure;
 use crate::client::refusal;
 use crate::names;
 use crate::objects::route;
-use crate::watch::cache::ClusterCache;
+use crate::watch::cache::{ClusterCache, Located};
 
 /// Keeps [`ClusterCache::gateway`] current.
 pub(crate) struct GatewayAddress {
@@ -35,10 +35,10 @@ impl GatewayAddress {
         let failing = Failing::default();
         loop {
             match Box::pin(self.read(gateway.parent_ref.as_ref())).await {
-                Ok(addresses) => {
-                    let before = std::mem::replace(&mut *self.cache.gateway.lock(), addresses.clone());
-                    if failing.is_over() || before != addresses {
-                        tracing::info!(?addresses, "the gateway serves");
+                Ok(now) => {
+                    let before = std::mem::replace(&mut *self.cache.gateway.lock(), now.clone());
+                    if failing.is_over() || before != now {
+                        tracing::info!(addresses = ?now.addresses, "the gateway serves");
                         self.cache.changes.notify(None);
                     }
                 }
@@ -51,24 +51,27 @@ impl GatewayAddress {
         }
     }
 
-    async fn read(&self, parent: Option<&GatewayRef>) -> Result<Vec<SocketAddr>, Fault> {
+    async fn read(&self, parent: Option<&GatewayRef>) -> Result<Located, Fault> {
         let entrance = match parent {
             Some(parent) => self.of_listener(parent).await?,
             None => self.of_replicas().await?,
         };
         let (Entrance { hosts, port }, mut addresses) =
             (entrance.at(self.section.exposure.address.as_deref()), Vec::new());
+        let mut names = Vec::new();
         for host in hosts {
-            match host.parse() {
-                Ok(ip) => addresses.push(SocketAddr::new(ip, port)),
-                Err(_) => addresses.extend(self.cache.dns.addresses(&host, port).await?),
+            if let Ok(ip) = host.parse() {
+                addresses.push(SocketAddr::new(ip, port));
+            } else {
+                addresses.extend(self.cache.dns.addresses(&host, port).await?);
+                names.push(format!("{host}:{port}"));
             }
         }
         addresses.sort();
         if addresses.is_empty() {
             Err(Fault::new("it has no address; mesh.exposure.address can name one"))
         } else {
-            Ok(addresses)
+            Ok(Located { addresses, hosts: names })
         }
     }
 

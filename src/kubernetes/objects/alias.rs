@@ -1,5 +1,6 @@
 //! Makes a member of another site available under the same name as there: a Service without selector, and slices with
-//! its real addresses. A changed address updates a slice, never the membership of etcd.
+//! its real addresses. A changed address updates a slice, never the membership of etcd. A joining etcd needs only an
+//! address for the name. The slices are for applications, and for members and agents of 0.3, which dial the name.
 //!
 //! Each such member is also a fallback behind the client Service, for the time when no local one is ready.
 

@@ -92,6 +92,14 @@ pub(crate) fn services(of: &FederationKey, exposure: &Exposure, slots: &[Slot]) 
     members.chain(fallback.then(|| remote_clients(of))).collect()
 }
 
+/// The same pods by one more label, since AKS Automatic refuses two Services with one selector. During a change of the
+/// mode a member has a Service for the gateway and one for the other mode.
+fn distinct(mut selector: BTreeMap<String, String>, mode: ExposureMode) -> BTreeMap<String, String> {
+    let label = if mode == ExposureMode::Gateway { names::MANAGED_BY } else { names::PART_OF };
+    selector.insert(label.to_owned(), names::QUORATE.to_owned());
+    selector
+}
+
 /// Where a gateway sends applications that ask for the client Service. Unlike that one it never leads to another site.
 fn remote_clients(of: &FederationKey) -> Service {
     let name = &of.name;
@@ -106,7 +114,10 @@ fn remote_clients(of: &FederationKey) -> Service {
     };
     Service {
         metadata: super::metadata(of, names::clients(name) + names::GATEWAY_SUFFIX, labels),
-        spec: Some(super::service::cluster_ip(super::service::serving(name), vec![port])),
+        spec: Some(super::service::cluster_ip(
+            distinct(super::service::serving(name), ExposureMode::Gateway),
+            vec![port],
+        )),
         ..Service::default()
     }
 }
@@ -138,7 +149,7 @@ fn exposes(of: &FederationKey, exposure: &Exposure, service: String, slots: &[&S
         slots.iter().flat_map(|slot| Port::of(exposure).iter().map(move |exposed| port(slot, exposed)));
     let spec = ServiceSpec {
         type_: Some(kind.to_owned()),
-        selector: Some(selector),
+        selector: Some(distinct(selector, exposure.mode)),
         ports: Some(ports.collect()),
         // Peers connect to a joining member before it is ready.
         publish_not_ready_addresses: Some(true),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, Volume,
+    Container, ExecAction, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, Probe, Volume,
 };
 use kube::api::ObjectMeta;
 use quorate_api::config::Kubernetes;
@@ -81,6 +81,12 @@ fn job(
     let (federation, digest) = (&of.name, Digest::of(input.as_bytes()).to_string());
     let name = format!("{federation}-{kind}-{}", digest.chars().rev().take(6).collect::<String>());
     pod.restart_policy = Some("Never".to_owned());
+    // AKS Automatic refuses a container without probes. These never run.
+    let exec = Some(ExecAction { command: Some(vec![paths::PROGRAM.to_owned(), "--version".to_owned()]) });
+    let probe = Probe { exec, initial_delay_seconds: Some(86_400), ..Probe::default() };
+    for container in &mut pod.containers {
+        (container.liveness_probe, container.readiness_probe) = (Some(probe.clone()), Some(probe.clone()));
+    }
     if let Some(affinity) = &mut pod.affinity {
         (affinity.pod_affinity, affinity.pod_anti_affinity) = (None, None);
     }

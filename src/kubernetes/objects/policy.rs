@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::networking::v1::{
-    IPBlock, NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
+    IPBlock, NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer,
+    NetworkPolicyPort, NetworkPolicySpec,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -29,6 +30,32 @@ fn rule(ports: &[u16], from: Vec<NetworkPolicyPeer>) -> NetworkPolicyIngressRule
         ports: Some(ports.iter().map(port).collect()),
         from: (!from.is_empty()).then_some(from),
     }
+}
+
+/// Members dial DNS, which has port 5353 on OpenShift, the peer ports in this cluster, and any port of other sites.
+fn egress(sites: Vec<NetworkPolicyPeer>) -> Vec<NetworkPolicyEgressRule> {
+    let port = |protocol: &str, number: Option<u16>| NetworkPolicyPort {
+        port: number.map(|number| IntOrString::Int(number.into())),
+        protocol: Some(protocol.to_owned()),
+        end_port: None,
+    };
+    let dns = [53, 5353].into_iter().flat_map(|number| ["UDP", "TCP"].map(|kind| port(kind, Some(number))));
+    // Also those of an external etcd that is adopted.
+    let pods = NetworkPolicyPeer {
+        namespace_selector: Some(LabelSelector::default()),
+        ..NetworkPolicyPeer::default()
+    };
+    vec![
+        NetworkPolicyEgressRule { ports: Some(dns.collect()), to: None },
+        NetworkPolicyEgressRule {
+            ports: Some(vec![port("TCP", Some(port::MEMBER.peer))]),
+            to: Some(vec![pods]),
+        },
+        NetworkPolicyEgressRule {
+            ports: Some(vec![port("TCP", None)]),
+            to: (!sites.is_empty()).then_some(sites),
+        },
+    ]
 }
 
 /// The policy permits peers and applications from the networks of other sites, the agent on every port, clients by
@@ -64,14 +91,14 @@ pub(crate) fn members(of: &FederationKey, peers: &[String], section: &Kubernetes
         metadata: super::metadata(of, names::policy(name), names::labels(name)),
         spec: Some(NetworkPolicySpec {
             pod_selector: Some(members),
-            policy_types: Some(vec!["Ingress".to_owned()]),
+            policy_types: Some(vec!["Ingress".to_owned(), "Egress".to_owned()]),
             ingress: Some(vec![
                 rule(&exposed, sites),
                 rule(&[member, clients, peer, metrics], vec![agent]),
                 rule(&for_clients, vec![client]),
                 rule(&[http, metrics], Vec::new()),
             ]),
-            egress: None,
+            egress: Some(egress(peers.iter().map(block).collect())),
         }),
     }
 }

@@ -219,12 +219,13 @@ fn spread(
 }
 
 /// The default security context, with the configured fields merged over it.
-fn unprivileged(wanted: Option<&Native<PodSecurityContext>>) -> PodSecurityContext {
+fn unprivileged(wanted: Option<&Native<PodSecurityContext>>, assigned_ids: bool) -> PodSecurityContext {
+    let id = (!assigned_ids).then_some(USER);
     let mut context = PodSecurityContext {
         run_as_non_root: Some(true),
-        run_as_user: Some(USER),
-        run_as_group: Some(USER),
-        fs_group: Some(USER),
+        run_as_user: id,
+        run_as_group: id,
+        fs_group: id,
         // Avoids a recursive change of permissions on a large volume at each start.
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
@@ -267,7 +268,7 @@ pub(super) fn pod_with(section: &Kubernetes, container: Container) -> PodSpec {
         affinity: affinity.as_ref().map(|Native(affinity)| affinity.clone()),
         automount_service_account_token: Some(false),
         enable_service_links: Some(false),
-        security_context: Some(unprivileged(security_context.as_deref())),
+        security_context: Some(unprivileged(security_context.as_deref(), section.assigned_ids)),
         ..PodSpec::default()
     }
 }

@@ -199,7 +199,14 @@ fn a_remote_member_has_a_name_and_a_slice_for_each_port_and_family() {
     let addresses = ["10.99.0.21:30001", "10.99.0.22:30001", "192.0.2.1:2380", "[2001:db8::1]:2380"];
     let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
     let clients = vec!["10.99.0.21:30002".parse().unwrap()];
-    let endpoint = MemberEndpoint { gateway: false, slot: slot("west", 0, None), seq: 3, addresses, clients };
+    let endpoint = MemberEndpoint {
+        gateway: false,
+        slot: slot("west", 0, None),
+        seq: 3,
+        addresses,
+        hosts: Vec::new(),
+        clients,
+    };
     insta::assert_snapshot!("alias", text(&alias_service(&federation, &endpoint)));
     insta::assert_snapshot!("slices", text(&alias_slices(&federation, &endpoint)));
     insta::assert_snapshot!("fallback", text(&fallback_slices(&federation, &endpoint)));
@@ -211,7 +218,10 @@ fn no_address_of_a_remote_member_is_in_two_slices() {
     let parse = |all: &[&str]| all.iter().map(|address| address.parse().unwrap()).collect();
     let slices = |peers, clients| {
         let (slot, addresses, clients) = (slot("west", 0, None), parse(peers), parse(clients));
-        alias_slices(&federation, &MemberEndpoint { gateway: true, slot, seq: 3, addresses, clients })
+        alias_slices(
+            &federation,
+            &MemberEndpoint { gateway: true, slot, seq: 3, addresses, hosts: Vec::new(), clients },
+        )
     };
     let ports = |slices: &[EndpointSlice]| -> Vec<Vec<String>> {
         let names =
@@ -239,13 +249,13 @@ fn a_restore_has_the_volume_of_its_member_and_limits_of_its_own() {
     section.restore_resources.limits.insert("memory".to_owned(), "3Gi".to_owned());
     let job =
         restore_job(&federation, &section, (&slot("east", 1, None), "node-a"), "example.com/etcd:3.6", "{}");
+    let deadline_s = job.spec.as_ref().unwrap().active_deadline_seconds;
     let template = serde_json::to_value(job.spec.unwrap().template).unwrap();
     let (pod, container) = (&template["spec"], &template["spec"]["containers"][0]);
     assert_eq!(container["resources"], serde_json::json!({"limits": {"memory": "3Gi"}}));
     assert_eq!(pod["nodeName"], "node-a");
     assert!(pod["volumes"].to_string().contains(r#""claimName":"data-main-east-1-0""#), "{pod}");
-    assert!(
-        template["metadata"]["labels"].is_null() && container["livenessProbe"].is_null(),
-        "it is no member"
-    );
+    assert!(template["metadata"]["labels"].is_null(), "it is no member");
+    let first_probe_s = container["livenessProbe"]["initialDelaySeconds"].as_i64();
+    assert!(first_probe_s > deadline_s, "a probe could end it");
 }

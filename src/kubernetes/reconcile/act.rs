@@ -221,9 +221,7 @@ impl Context {
                 unless_missing(pods.patch_metadata(&name, &PatchParams::default(), &patch).await)
                     .map(|_| Reply::Done)
             }
-            Call::Resize { set, wanted, .. } => {
-                Box::pin(self.resize(of, set, wanted)).await.map(Reply::Whether)
-            }
+            Call::Resize { set, .. } => Box::pin(self.resize(of, set)).await.map(Reply::Whether),
             Call::Grow { pod, size } => Box::pin(self.grow(of, &pod.slot, size)).await.map(Reply::Whether),
             Call::FindNode(pod) => Box::pin(self.bound_node(of, &pod.slot)).await.map(Reply::Node),
         }

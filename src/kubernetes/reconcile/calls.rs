@@ -11,7 +11,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use quorate_agent::fault::Fault;
 use quorate_api::crd::ClientTlsStatus;
-use quorate_api::workload::{ProvidedTls, Resources};
+use quorate_api::workload::ProvidedTls;
 use quorate_core::controller::Supervised;
 use quorate_core::id::{SiteName, Slot};
 use quorate_link::pki::Scope;
@@ -148,7 +148,6 @@ pub(crate) enum Call {
     /// Resizes the pod of a set in place, or marks it for a planned restart. The reply is whether it may have these.
     Resize {
         set: Box<StatefulSet>,
-        wanted: Resources,
         need: Need,
         checks: u64,
     },

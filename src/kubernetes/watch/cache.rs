@@ -18,6 +18,15 @@ use super::refusals::Refusals;
 use crate::client::apis;
 use crate::names;
 
+/// Where other sites reach a port.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Located {
+    /// Sorted.
+    pub(crate) addresses: Vec<SocketAddr>,
+    /// The names from which some of them were resolved, each as `host:port`.
+    pub(crate) hosts: Vec<String>,
+}
+
 /// The state of the Kubernetes cluster that all federations of the site share.
 #[derive(Clone)]
 pub(crate) struct ClusterCache {
@@ -25,7 +34,7 @@ pub(crate) struct ClusterCache {
     pub(crate) pods: Index<Pod>,
     pub(crate) nodes: Index<Node>,
     /// The addresses of this site's gateway, once it has served.
-    pub(crate) gateway: Arc<Mutex<Vec<SocketAddr>>>,
+    pub(crate) gateway: Arc<Mutex<Located>>,
     /// Resolves the host names of load balancers.
     pub(crate) dns: Arc<Dns>,
     autoscalers: Autoscalers,
@@ -39,7 +48,7 @@ pub(crate) struct Cluster {
     pods: Vec<Arc<Pod>>,
     /// None while they are not read.
     pub(crate) nodes: Option<Vec<Arc<Node>>>,
-    pub(crate) gateway: Vec<SocketAddr>,
+    pub(crate) gateway: Located,
     pub(crate) sizing: Sizing,
     /// The StatefulSets that cannot create their pods, each with the cause.
     refusals: Vec<(String, String)>,

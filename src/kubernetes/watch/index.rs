@@ -147,9 +147,11 @@ fn remote_port(container: Container) -> Option<Container> {
 fn trim<K: Resource + Trim>(object: &mut K) {
     let ObjectMeta { name, namespace, uid, annotations, labels, deletion_timestamp, .. } =
         std::mem::take(object.meta_mut());
-    let used =
-        |(name, _): &(String, String)| name == names::OUTDATED || names::EVICTION.contains(&name.as_str());
-    let annotations: BTreeMap<_, _> = annotations.into_iter().flatten().filter(used).collect();
+    let used = |(name, value): (String, String)| match name.as_str() {
+        names::OVN => Some((name, String::new())),
+        known => (known == names::OUTDATED || names::EVICTION.contains(&known)).then_some((name, value)),
+    };
+    let annotations: BTreeMap<_, _> = annotations.into_iter().flatten().filter_map(used).collect();
     let annotations = Some(annotations).filter(|used| !used.is_empty());
     *object.meta_mut() =
         ObjectMeta { name, namespace, uid, annotations, labels, deletion_timestamp, ..ObjectMeta::default() };

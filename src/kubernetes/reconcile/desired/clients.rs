@@ -12,6 +12,7 @@ use quorate_core::id::Slot;
 
 use super::{Certificate, Common, peers};
 use crate::names;
+use crate::network::exposure;
 use crate::objects::{self, Id, Kind, port};
 use crate::reconcile::calls::{Call, Endpoints, Reply, Timer, Work};
 use crate::reconcile::inputs::{Inputs, Member, Requested};
@@ -35,7 +36,7 @@ pub(super) fn plan(plan: &mut Plan<'_>, common: &Common<'_>, files: Vec<(Slot, u
     }
     service(plan, common);
     if let Some(certificate) = secret(plan, common) {
-        fall_back(plan, certificate);
+        fall_back(plan, certificate, &common.slots);
     }
     for remote in serving(requested) {
         if plan.has_lasted(Timer::Serves(remote.slot.clone()), FAILBACK_MS) {
@@ -119,7 +120,7 @@ fn secret<'a>(plan: &mut Plan<'_>, common: &Common<'a>) -> Option<Certificate<'a
 }
 
 /// Adds remote members as fallbacks, each once it admits this site, and removes those that are no longer suitable.
-fn fall_back(plan: &mut Plan<'_>, certificate: Certificate<'_>) {
+fn fall_back(plan: &mut Plan<'_>, certificate: Certificate<'_>, local: &[Slot]) {
     let inputs @ Inputs { federation, config, requested, cluster, .. } = plan.inputs;
     let existing = || {
         cluster.objects.roles().filter_map(|(id, role)| match role {
@@ -137,16 +138,21 @@ fn fall_back(plan: &mut Plan<'_>, certificate: Certificate<'_>) {
             endpoint.clients.first().map(|address| (slot, slot.name(&federation.name), *address, slices)),
         );
     }
+    // OVN-Kubernetes mixes up slices with different port numbers, so there fallbacks exist only while they are needed.
+    let mut pods = local.iter().filter_map(|slot| cluster.pod(&slot.name(&federation.name)));
+    let withheld = pods.any(|pod| pod.annotations().contains_key(names::OVN) && exposure::serves(pod));
     // A slice with the address of a wanted member serves until that of this member replaces it.
-    for (id, member, backends) in existing().filter(|_| requested.others.fallbacks.is_some()) {
-        if !wanted.iter().any(|(_, name, _, slices)| name == member || peers::overlap(slices, backends)) {
+    for (id, member, backends) in existing().filter(|_| withheld || requested.others.fallbacks.is_some()) {
+        if withheld
+            || !wanted.iter().any(|(_, name, _, slices)| name == member || peers::overlap(slices, backends))
+        {
             delete(plan, id);
         }
     }
     for (slot, name, address, slices) in wanted {
         // The member may not have read the root of this site yet, or a firewall may block the connection.
         let probe = Work::Probe { slot: slot.clone(), address, url: url(&inputs, certificate, slot) };
-        if plan.call(&Subject::Probe(slot.clone()), Call::Local(probe)).is_none() {
+        if plan.call(&Subject::Probe(slot.clone()), Call::Local(probe)).is_none() || withheld {
             continue;
         }
         // Cilium drops an address with any slice that has it. So the one that stays is written again afterwards.
@@ -240,7 +246,14 @@ mod tests {
 
     fn endpoint(site: &str, clients: &[&str]) -> MemberEndpoint {
         let clients = clients.iter().map(|address| address.parse().unwrap()).collect();
-        MemberEndpoint { slot: slot(site), seq: 1, addresses: Vec::new(), clients, gateway: false }
+        MemberEndpoint {
+            slot: slot(site),
+            seq: 1,
+            addresses: Vec::new(),
+            hosts: Vec::new(),
+            clients,
+            gateway: false,
+        }
     }
 
     #[test]

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt as _;
 use quorate_agent::fault::Fault;
-use quorate_agent::peers::leads_out;
 use quorate_api::config::{ExposureMode, SiteConfig};
+use quorate_api::routes::leads_out;
 use quorate_core::federation::observed::MemberEndpoint;
 use quorate_core::id::{SiteName, Slot};
 
@@ -18,6 +18,7 @@ use crate::objects::{self, Id, Kind, Port, route};
 use crate::reconcile::calls::{Call, Reply, Timer, Work};
 use crate::reconcile::inputs::{Inputs, Requested};
 use crate::reconcile::plan::{Plan, Step, Subject};
+use crate::watch::cache::Located;
 use crate::watch::objects::Role;
 
 /// How long the Services of removed members and of an earlier exposure stay. Other sites switch within seconds.
@@ -120,16 +121,17 @@ fn publish(plan: &mut Plan<'_>, slot: &Slot, exposed: bool) -> bool {
     plan.facts.published.extend(last.cloned());
     let serves =
         Port::of(&site.exposure).contains(&Port::Client) && cluster.pod(&name).is_some_and(exposure::serves);
-    let (addresses, resolved) = reachable_at(plan, slot, Port::Peer);
-    let clients = if serves { reachable_at(plan, slot, Port::Client).0 } else { Vec::new() };
+    let Located { addresses, hosts } = reachable_at(plan, slot, Port::Peer);
+    let clients = if serves { reachable_at(plan, slot, Port::Client).addresses } else { Vec::new() };
     // Without an address the last published ones stay valid.
     if addresses.is_empty() || stored.is_none() {
         return false;
     }
     let gateway = site.exposure.mode == ExposureMode::Gateway;
+    let resolved = !gateway && !hosts.is_empty();
     // A slot that is used again has a new Service without the old number, which must not decrease.
     let seq = (last.map_or(0, |last| last.seq) + 1).max(unix_s);
-    let next = MemberEndpoint { slot: slot.clone(), seq, addresses, clients, gateway };
+    let next = MemberEndpoint { slot: slot.clone(), seq, addresses, hosts, clients, gateway };
     if stored.flatten().is_none_or(|old| *old != MemberEndpoint { seq: old.seq, ..next.clone() }) {
         if gateway {
             // The address of a gateway is known before it leads to a member.
@@ -140,12 +142,12 @@ fn publish(plan: &mut Plan<'_>, slot: &Slot, exposed: bool) -> bool {
     last.is_some_and(|last| last.gateway == gateway && (resolved || last.addresses == next.addresses))
 }
 
-/// The addresses of a port of a member, and whether some are those of a host name.
-fn reachable_at(plan: &mut Plan<'_>, slot: &Slot, port: Port) -> (Vec<SocketAddr>, bool) {
+/// The addresses of a port of a member.
+fn reachable_at(plan: &mut Plan<'_>, slot: &Slot, port: Port) -> Located {
     let Inputs { federation, site, cluster, .. } = plan.inputs;
     let exposure = &site.exposure;
     if exposure.mode == ExposureMode::Gateway {
-        return (cluster.gateway.clone(), false);
+        return cluster.gateway.clone();
     }
     let service = objects::exposing(exposure, &federation.name, slot).map(|name| Kind::Service.named(&name));
     let nodes: Vec<&Node> = cluster.nodes.iter().flatten().map(AsRef::as_ref).collect();
@@ -163,10 +165,11 @@ fn reachable_at(plan: &mut Plan<'_>, slot: &Slot, port: Port) -> (Vec<SocketAddr
     for (host, port) in &hosts {
         match plan.call(&Subject::Dns, Call::Local(Work::Resolve(host.clone()))) {
             Some(Reply::Addresses(all)) => found.extend(all.iter().map(|ip| SocketAddr::new(*ip, *port))),
-            _ => return (Vec::new(), true),
+            _ => return Located::default(),
         }
     }
-    (found.into_iter().collect(), !hosts.is_empty())
+    let hosts = hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
+    Located { addresses: found.into_iter().collect(), hosts }
 }
 
 /// Routes to a remote member, if its addresses are permitted and no other member of `all` has one of them.
@@ -252,6 +255,7 @@ mod tests {
             slot: Slot { site: SiteName::new(site).unwrap(), ordinal, zone: default_zone() },
             seq: 1,
             addresses: vec![address.parse().unwrap()],
+            hosts: Vec::new(),
             clients: Vec::new(),
             gateway: false,
         };

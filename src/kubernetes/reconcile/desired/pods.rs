@@ -59,7 +59,13 @@ pub(super) fn plan(plan: &mut Plan<'_>, common: &Common<'_>) {
 fn is_draining(node: &Node) -> bool {
     let Some(spec) = &node.spec else { return false };
     let mut taints = spec.taints.iter().flatten();
-    spec.unschedulable == Some(true) || taints.any(|taint| DRAIN_TAINTS.contains(&taint.key.as_str()))
+    spec.unschedulable == Some(true)
+        || taints.any(|taint| {
+            // EKS may evict the pods of a managed node group before it cordons their node.
+            let updated =
+                taint.key == "eks.amazonaws.com/nodegroup" && taint.value.as_deref() == Some("unschedulable");
+            updated || DRAIN_TAINTS.contains(&taint.key.as_str())
+        })
 }
 
 /// Where a pod runs, and whether it needs the permission to stop.
@@ -118,4 +124,14 @@ fn stranded(plan: &mut Plan<'_>, slot: &Slot, (pod, this): (&Pod, &calls::Pod)) 
     Some(format!(
         "pod {name} has no node, because node {value} with its volume was deleted: {why}; {way_out}"
     ))
+}
+
+#[test]
+fn a_node_that_eks_updates_is_draining_before_it_is_cordoned() {
+    let tainted = |value| {
+        let taint =
+            serde_json::json!({"key": "eks.amazonaws.com/nodegroup", "value": value, "effect": "NoSchedule"});
+        is_draining(&serde_json::from_value(serde_json::json!({"spec": {"taints": [taint]}})).unwrap())
+    };
+    assert_eq!(["unschedulable", "databases"].map(tainted), [true, false]);
 }

@@ -41,8 +41,7 @@ pub(super) fn set(
     if let Some(now) = now.filter(|_| common.manifest.is_some() && cluster.pod(&name).is_some())
         && differs(&now.resources, &wanted)
     {
-        let resize =
-            Call::Resize { set: Box::new(build(wanted.clone())), wanted: wanted.clone(), need, checks };
+        let resize = Call::Resize { set: Box::new(build(wanted.clone())), need, checks };
         if matches!(plan.call(&subject, resize)?, Reply::Whether(false)) {
             (wanted, history) = (now.resources.clone(), now.history.clone());
         }
@@ -126,7 +125,7 @@ fn exceeds(one: &Resources, other: &Resources) -> bool {
 }
 
 /// Whether a desired amount is another one. The API server rewrites quantities; one that is no longer desired stays.
-fn differs(now: &Resources, wanted: &Resources) -> bool {
+pub(crate) fn differs(now: &Resources, wanted: &Resources) -> bool {
     let other = |now: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
         wanted.iter().any(|(name, text)| {
             has(now, name).zip(amount(text)).is_none_or(|(a, b)| (a - b).abs() > b * 1e-9)
