@@ -60,6 +60,11 @@ impl Failure {
         format!("{:#}", self.error)
     }
 
+    /// What to do about it.
+    pub fn remedy(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
     /// Adds why an alternative has failed too.
     #[must_use]
     pub fn also(self, other: &Self) -> Self {

@@ -43,6 +43,15 @@ impl Pod {
         Self { context: context.to_owned(), namespace: namespace.to_owned(), release: release.to_owned() }
     }
 
+    pub(crate) fn context(&self) -> &str {
+        &self.context
+    }
+
+    /// `NAMESPACE/RELEASE`.
+    pub(crate) fn agents(&self) -> String {
+        format!("{}/{}", self.namespace, self.release)
+    }
+
     /// Requests a path of the API from the active agent; returns the status code and the body.
     pub(crate) async fn ask(&self, path: &str, post: bool) -> Result<(u16, Bytes), Failure> {
         let pod = self.active().await?;
@@ -83,20 +92,27 @@ impl Pod {
         Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::Bug as u8)))
     }
 
-    /// Runs `kubectl apply` on an object, which contains its namespace.
-    pub(crate) async fn apply(&self, object: &str) -> Result<(), Failure> {
-        self.kubectl(&["apply", "-f", "-"], object.as_bytes()).await.map(drop).map_err(|failure| {
-            let absent = ["namespaces \"", "NotFound"].iter().all(|text| failure.to_string().contains(text));
-            if absent { failure.hint("--create-namespace creates the namespace") } else { failure }
-        })
+    /// Runs `kubectl apply` on an object, which contains this namespace.
+    pub(crate) async fn apply(&self, object: &str, namespace: &str) -> Result<(), Failure> {
+        match self.kubectl(&["apply", "-f", "-"], object.as_bytes()).await {
+            Err(failure) if self.lacks(&["namespace", namespace]).await.unwrap_or(false) => {
+                Err(failure.hint("--create-namespace creates the namespace"))
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// Whether an object does not exist.
+    async fn lacks(&self, object: &[&str]) -> Result<bool, Failure> {
+        Ok(self
+            .kubectl(&[&["get", "--ignore-not-found", "--output=name"], object].concat(), b"")
+            .await?
+            .is_empty())
     }
 
     /// Creates a namespace unless it exists; returns whether it is new.
     pub(crate) async fn create_namespace(&self, name: &str) -> Result<bool, Failure> {
-        let new = self
-            .kubectl(&["get", "namespace", name, "--ignore-not-found", "--output=name"], b"")
-            .await?
-            .is_empty();
+        let new = self.lacks(&["namespace", name]).await?;
         if new {
             self.kubectl(&["create", "namespace", name], b"").await?;
         }
@@ -130,11 +146,16 @@ impl Pod {
             RECOVER,
             dry_run,
         ];
-        self.kubectl(&args, b"").await.map(drop).map_err(|failure| {
-            let hint =
-                format!("apply the FederatedEtcd {key} in {self} first, the one of the other clusters");
-            if failure.to_string().contains("NotFound") { failure.hint(hint) } else { failure }
-        })
+        match self.kubectl(&args, b"").await {
+            Err(failure)
+                if self.lacks(&[&object, "--namespace", key.namespace.as_str()]).await.unwrap_or(false) =>
+            {
+                Err(failure.hint(format!(
+                    "apply the FederatedEtcd {key} in {self} first, the one of the other clusters"
+                )))
+            }
+            result => result.map(drop),
+        }
     }
 
     async fn active(&self) -> Result<String, Failure> {

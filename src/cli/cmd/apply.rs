@@ -220,9 +220,9 @@ async fn write(preview: &Preview) -> Result<(), Failure> {
             match restore {
                 Restore::Only(lines) => pod.set_restore(key, Some(lines), dry_run).await?,
                 _ if dry_run => {}
-                Restore::Applied => pod.apply(document).await?,
+                Restore::Applied => pod.apply(document, key.namespace.as_str()).await?,
                 Restore::Dropped => {
-                    pod.apply(document).await?;
+                    pod.apply(document, key.namespace.as_str()).await?;
                     pod.set_restore(key, None, false).await?;
                 }
             }

@@ -31,6 +31,7 @@ Examples:
   $ quorate doctor
   $ quorate doctor --config /etc/quorate/quorate.yaml   # for certificates and etcd programs in other folders
   $ quorate doctor --context east                       # in a Kubernetes cluster
+  $ quorate doctor --context east --platform            # try pods, volumes and the ways to other clusters
   $ quorate doctor -o json | jq '.findings[] | select(.severity == \"error\")'
 
 Exit codes: 0 nothing is wrong, 1 warnings, 2 errors.")]
@@ -38,14 +39,28 @@ pub(super) struct Args {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Plain,
+    /// Instead, repeat the checks of `mesh install` in a Kubernetes cluster. They create two Jobs and volumes for a moment
+    #[arg(long, requires = "contexts")]
+    platform: bool,
     #[command(flatten)]
     target: Target,
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { output, target } = args;
+    let Args { output, platform, target } = args;
     let client = target.client()?;
     if let Some(pod) = client.pod() {
+        if platform {
+            let findings = Box::pin(super::mesh::diagnose(pod.context(), &pod.agents())).await?;
+            let plain =
+                json!({"worst": findings.iter().map(|finding| finding.severity).max(), "findings": findings});
+            print(&match output {
+                Plain::Json => json::json(&plain)?,
+                Plain::Yaml => json::yaml(&plain)?,
+                Plain::Table => verdict(&findings),
+            });
+            return Ok(exit_code(&findings));
+        }
         // It checks the agent's machine too.
         let form = output.to_possible_value();
         let form = form.as_ref().map_or("table", |form| form.get_name());
@@ -61,11 +76,15 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Yaml => json::yaml(&plain(&facts, &findings))?,
         Plain::Table => text(&facts, &findings),
     });
-    Ok(ExitCode::from(match findings.iter().map(|finding| finding.severity).max() {
+    Ok(exit_code(&findings))
+}
+
+fn exit_code(findings: &[Finding]) -> ExitCode {
+    ExitCode::from(match findings.iter().map(|finding| finding.severity).max() {
         None | Some(Severity::Note) => 0,
         Some(Severity::Warning) => 1,
         Some(Severity::Error) => 2,
-    }))
+    })
 }
 
 /// Everything that can be found out from here. An agent that does not answer is also a fact.

@@ -7,6 +7,7 @@ mod ask;
 mod bundle;
 mod certs;
 mod check_etcd;
+mod check_ways;
 mod client_urls;
 mod completion;
 mod confirm;
@@ -98,6 +99,8 @@ Examples:
     Ask(ask::Args),
     #[command(hide = true)]
     CheckEtcd(check_etcd::Args),
+    #[command(hide = true)]
+    CheckWays(check_ways::Args),
     Completion(completion::Args),
     Version(version::Args),
 }
@@ -142,6 +145,7 @@ fn run(command: Sub) -> Outcome {
         Sub::Diff(args) => wait(diff::run(args)),
         Sub::Ask(args) => wait(ask::run(args)),
         Sub::CheckEtcd(args) => wait(check_etcd::run(args)),
+        Sub::CheckWays(args) => wait(check_ways::run(args)),
         Sub::Simulate(args) => wait(simulate::run(args)),
         Sub::Upgrade(args) => wait(upgrade::run(args)),
         Sub::Space(args) => engine()?.block_on(space::run(args)),

@@ -1,18 +1,23 @@
 //! Checks on this machine that need no agent: disk, certificates, etcd programs, and whether peer ports are reachable.
 
 use std::io::{self, Write as _};
+use std::net::Ipv4Addr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::config::SiteConfig;
+use quorate_api::routes::{Routes, permits};
 use quorate_core::doctor::{Binary, Disk, File, Host, PeerPort};
+use quorate_core::id::{ObjectName, PeerUrl};
 use quorate_core::report::FederationReport;
 use quorate_link::causes::chain;
 use quorate_link::clock::{Clock, seconds};
 use quorate_link::etcd::peer_port;
 use quorate_link::pki::{self, Pair};
 use quorate_link::tls::EtcdTls;
+use quorate_link::transport::way::{Permits, Way};
 
 /// The agent's default folder for etcd programs.
 const ETCD_DIR: &str = "/usr/local/bin";
@@ -35,7 +40,7 @@ pub(super) async fn collect(
     let mut peer_ports = Vec::new();
     // Only pods of members resolve the names of members at other sites. The agent's own probes are in its view.
     for report in federations.iter().filter(|_| !in_pod) {
-        peer_ports.extend(probe(state_dir, report).await);
+        peer_ports.extend(probe(config, state_dir, report).await);
     }
     Host {
         state_dir: state_dir.to_owned(),
@@ -145,20 +150,30 @@ pub(in crate::cmd) fn find(folder: &Path, wanted: &dyn Fn(&Path) -> bool) -> Vec
     found
 }
 
-/// Probes every peer port like the agent, with the agent's probe certificate.
-async fn probe(state_dir: &Path, report: &FederationReport) -> Vec<PeerPort> {
+/// Probes every peer port like the agent: on the same way, and with its certificate.
+async fn probe(config: Option<&SiteConfig>, state_dir: &Path, report: &FederationReport) -> Vec<PeerPort> {
     let FederationReport { status, view, .. } = report;
     let folder = state_dir.join("federations").join(format!("{}.{}", status.namespace, status.name));
     let pair = Pair::at(&folder.join("pki"), "probe");
     let Some(view) = view.as_ref().filter(|_| pair.cert.exists()) else { return Vec::new() };
     let members = view.members.iter().filter_map(|m| Some((m.site()?.to_string(), m.peer_url.to_string())));
+    let others = view.sites.iter().filter(|site| site.name != view.me);
+    let published = others.flat_map(|site| site.observation.iter().flat_map(|seen| &seen.endpoints));
+    let routes =
+        ObjectName::new(&status.name).map(|name| Routes::new(&name, &[], published)).unwrap_or_default();
+    let (networks, own) =
+        (config.map(|site| site.peer_cidrs.clone()).unwrap_or_default(), Ipv4Addr::UNSPECIFIED);
+    let permitted: Permits = Arc::new(move |ip| permits(&networks, own.into(), ip));
     let probes = members.map(|(site, url)| {
+        let published = routes.to(&PeerUrl(url.as_str().into())).unwrap_or_default().to_vec();
+        let way = Way { published, permits: Some(Arc::clone(&permitted)) };
         let roots = state_dir.join("pki/trust").join(&site).join("peer.crt");
         let pair = pair.clone();
         async move {
             let result = async {
                 let tls = EtcdTls::load(roots, pair).map_err(|error| chain(&error))?;
                 let port = peer_port::PeerPort::new(&url, tls).map_err(|error| chain(&error))?;
+                let port = port.by(move || way.clone());
                 let response = tokio::time::timeout(PROBE, port.probe()).await;
                 response.map_err(|_| format!("no answer within {PROBE:?}"))?.map_err(|error| chain(&error))
             };
@@ -174,8 +189,6 @@ async fn probe(state_dir: &Path, report: &FederationReport) -> Vec<PeerPort> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use quorate_core::doctor::{Facts, Severity, examine};
     use serde_json::json;
 

@@ -1,11 +1,14 @@
 //! `kubectl quorate mesh connect`: copies root certificates and addresses between clusters. No key is copied.
 
+pub(super) mod address;
+pub(super) mod exchange;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use quorate_kubernetes::connect::{Connected, Error, Introduction, Request, State, connect};
 use serde_json::json;
 
+use self::exchange::{Connected, Introduction, Request, State, connect};
 use crate::cmd::Outcome;
 use crate::failure::{Exit, Failure};
 use crate::output::{Plain, json as output, print};
@@ -53,10 +56,10 @@ pub(super) async fn run(args: Args) -> Outcome {
         return Err(Failure::message(Exit::Usage, "this command needs at least two contexts"));
     }
     let request = Request { contexts, kubeconfig, namespace, service, replace, dry_run };
-    let Connected { introductions, missing_address } = connect(request).await.map_err(failure)?;
+    let Connected { introductions, missing_address } = connect(request).await?;
     report(&introductions, dry_run, output)?;
-    if let Some(error) = missing_address {
-        return Err(failure(error));
+    if let Some(failure) = missing_address {
+        return Err(failure);
     }
     match introductions.iter().find(|introduction| introduction.state == State::Other) {
         None => Ok(ExitCode::SUCCESS),
@@ -92,33 +95,4 @@ fn report(introductions: &[Introduction], dry_run: bool, form: Plain) -> Result<
     };
     print(&text);
     Ok(())
-}
-
-pub(super) fn failure(error: Error) -> Failure {
-    let (exit, hint) = match &error {
-        Error::Kubeconfig(_) => return Failure::new(Exit::Usage, error),
-        Error::Request { .. } => return Failure::new(Exit::Unreachable, error),
-        Error::Encode(_) => return Failure::new(Exit::Bug, error),
-        Error::SameSite { .. } => {
-            (Exit::Usage, "give each cluster its own cluster.name when the chart is installed".to_owned())
-        }
-        Error::NotInstalled { .. } => (
-            Exit::Unreachable,
-            "install the chart there first; its agent publishes the roots of the site within seconds"
-                .to_owned(),
-        ),
-        Error::StillPeer { site, .. } => (
-            Exit::Unsafe,
-            format!(
-                "add the context of its new installation; or, if it is given up, first remove {site} from mesh.peers of the chart values"
-            ),
-        ),
-        Error::NoAddress { from, site, .. } => (
-            Exit::Unreachable,
-            format!(
-                "run this again once it has one, or set `endpoint` of {site} in mesh.peers of the chart values of {from}"
-            ),
-        ),
-    };
-    Failure::new(exit, error).hint(hint)
 }

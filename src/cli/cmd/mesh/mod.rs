@@ -1,5 +1,6 @@
 //! `quorate mesh`: sets up and changes a mesh.
 
+mod cluster;
 mod connect;
 mod init;
 mod install;
@@ -7,6 +8,7 @@ mod invite;
 
 use clap::Subcommand;
 
+pub(super) use self::install::diagnose;
 use super::Outcome;
 
 /// Set up the mesh: agents in Kubernetes clusters, root certificates, and trust between sites

@@ -8,9 +8,10 @@ use crate::output::Plain;
 
 /// Install or upgrade quorate in Kubernetes clusters, and connect them
 ///
-/// It finds zones and addresses, and checks rights, storage classes, images and load balancers before it installs anything. Then it
-/// installs the Helm releases quorate-crds and quorate, exchanges root certificates, and waits until all agents reach each other.
-/// It needs kubectl and helm. It can be repeated: existing releases keep their values.
+/// It finds platforms, zones and addresses, and tries rights, volumes, images and load balancers before it installs anything. Then it
+/// installs the Helm releases quorate-crds and quorate, exchanges root certificates, and proves from a pod that each cluster reaches
+/// all others. It needs kubectl and helm. It can be repeated: existing releases keep their values. They are upgraded one at a time,
+/// and it stops at the first one after which a link or a voter is missing.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -101,11 +102,11 @@ pub(super) struct Common {
     /// Change nothing, and make only the checks that need no change
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Do not check rights, storage classes and images
+    /// Do not check rights, volumes, images and the ways between pods, nor links and etcds between the clusters of an upgrade
     #[arg(long)]
     pub(super) skip_checks: bool,
     /// Time limit of each wait
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     pub(super) timeout: u64,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]

@@ -2,28 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::charts;
-use super::cluster::{Cluster, items, text};
 use super::site::Site;
+use crate::cmd::mesh::cluster::{Cluster, items, text};
 use crate::failure::Failure;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// A verb, an API group, a resource, and a namespace that is empty for the whole cluster.
-type Right = [String; 4];
-
 /// One line for each problem, with its remedy. Rights matter only if this user `installs`.
 pub(super) async fn problems(site: &Site, installs: bool) -> Result<Vec<String>, Failure> {
-    let classes = site.cluster.get_if_permitted(&["storageclasses"]).await?;
-    let mut found = classes.map(|classes| storage(&site.values, &classes["items"])).unwrap_or_default();
+    let classes = site.cluster.list_if_permitted("storage.k8s.io", "storageclasses").await?;
+    let mut found = classes.map(|classes| storage(&site.values, &classes)).unwrap_or_default();
     if installs {
         found.extend(rights(site).await?);
         found.extend(pending(site));
+        found.extend(fixed_claims(site).await?);
+        found.extend(unserved_routes(site));
     }
-    if !site.parent().is_null() && site.endpoint.is_none() {
+    if !site.parent().is_null() && site.endpoints.is_empty() {
         let [namespace, name, listener] =
             ["namespace", "name", "sectionName"].map(|field| text(&site.parent()[field]));
         found.push(format!("there is no Gateway {namespace}/{name} with an address and a listener {listener} for TLS passthrough; repair it; a cluster whose members are not behind it yet can choose another one with mesh.gateway.parentRef"));
@@ -42,6 +41,36 @@ pub(super) fn pending(site: &Site) -> impl Iterator<Item = String> {
                  helm rollback {name} {revision} --kube-context {context} --namespace {namespace}"
             )
         })
+    })
+}
+
+/// Kubernetes refuses another class for the volumes of a StatefulSet.
+async fn fixed_claims(site: &Site) -> Result<Option<String>, Failure> {
+    let (Cluster { context, namespace, .. }, name) = (&site.cluster, site.agents());
+    let class = |set: &Value| set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].clone();
+    let existing = site.cluster.get(&["statefulset", name]).await?;
+    Ok((!existing.is_null() && class(&existing) != class(site.object("StatefulSet", "agent"))).then(|| {
+        format!(
+            "the agents have volumes of another storage class; members keep running if you first run: kubectl --context \
+             {context} --namespace {namespace} delete statefulset {name}; then delete those of their claims that are Pending, \
+             since existing claims keep their class"
+        )
+    }))
+}
+
+/// Helm cannot change a release whose objects have a version that the cluster no longer serves.
+pub(super) fn unserved_routes(site: &Site) -> Option<String> {
+    let gateway = &site.installed.as_ref().filter(|_| site.version.is_some())?["mesh"]["gateway"];
+    let version = gateway["routeVersion"].as_str().unwrap_or("v1");
+    let Cluster { context, namespace, release, .. } = &site.cluster;
+    (gateway["parentRef"].get("name").is_some() && site.route_versions.iter().all(|served| served != version)).then(|| {
+        format!(
+            "its release has a TLSRoute of version {version}, which is no longer served, so Helm cannot change it; save its \
+             values: helm get values {release} --kube-context {context} --namespace {namespace} -o yaml >{name}.yaml; let \
+             Helm forget it: kubectl --context {context} --namespace {namespace} delete secret -l owner=helm,name={release}; \
+             then run this command with -f {name}={name}.yaml",
+            name = site.name()
+        )
     })
 }
 
@@ -64,13 +93,14 @@ pub(super) fn storage(values: &Value, classes: &Value) -> Vec<String> {
 
 async fn rights(site: &Site) -> Result<Option<String>, Failure> {
     let right = |parts: [&str; 4]| parts.map(str::to_owned);
-    if denied(site, [right(["*", "*", "*", ""])].into()).await?.is_empty() {
+    if site.cluster.denied([right(["*", "*", "*", ""])].into()).await?.is_empty() {
         return Ok(None);
     }
-    let escalates =
-        denied(site, ["escalate", "bind"].map(|verb| right([verb, RBAC, "clusterroles", ""])).into())
-            .await?
-            .is_empty();
+    let escalates = site
+        .cluster
+        .denied(["escalate", "bind"].map(|verb| right([verb, RBAC, "clusterroles", ""])).into())
+        .await?
+        .is_empty();
     // Helm stores a release in a Secret.
     let mut needed = BTreeSet::from([
         right(["create", "apiextensions.k8s.io", "customresourcedefinitions", ""]),
@@ -94,27 +124,13 @@ async fn rights(site: &Site) -> Result<Option<String>, Failure> {
             }
         }
     }
-    let denied: BTreeSet<String> = denied(site, needed)
+    let denied: BTreeSet<String> = site
+        .cluster
+        .denied(needed)
         .await?
         .iter()
         .map(|[verb, _, resource, _]| format!("{verb} {resource}"))
         .collect();
     let first: Vec<_> = denied.iter().take(5).map(String::as_str).collect();
     Ok((!first.is_empty()).then(|| format!("your user lacks {} of the necessary rights, such as: {}; use an administrator's context, or --output-dir", denied.len(), first.join(", "))))
-}
-
-async fn denied(site: &Site, rights: BTreeSet<Right>) -> Result<Vec<Right>, Failure> {
-    let review = |[verb, group, resource, namespace]: &Right| {
-        let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-        let asked = json!({"verb": verb, "group": group, "resource": resource, "subresource": subresource, "namespace": namespace});
-        json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "spec": {"resourceAttributes": asked}}).to_string()
-    };
-    let args = ["create", "--validate=false", "--filename=-", r#"--output=jsonpath={.status.allowed}{"\n"}"#];
-    let answers = site.cluster.kubectl(&args, &rights.iter().map(review).collect::<String>()).await?;
-    Ok(rights
-        .into_iter()
-        .zip(answers.lines())
-        .filter(|(_, allowed)| *allowed != "true")
-        .map(|(right, _)| right)
-        .collect())
 }

@@ -2,10 +2,13 @@
 
 mod args;
 mod charts;
+mod check;
 mod checks;
-mod cluster;
 mod folder;
+mod health;
+mod jobs;
 mod overrides;
+mod platform;
 mod progress;
 mod report;
 mod rollout;
@@ -14,21 +17,23 @@ mod site;
 mod tests;
 mod trial;
 mod values;
+mod ways;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use quorate_core::doctor::{Finding, Severity};
 use tempfile::TempDir;
 
 pub(super) use self::args::{Add, Install, Remove};
 use self::args::{Common, Settings};
-use self::cluster::{Cluster, items};
 use self::overrides::Overrides;
 use self::progress::Progress;
 use self::site::Site;
 use self::values::Request;
 use crate::cmd::Outcome;
+use crate::cmd::mesh::cluster::{Cluster, items};
 use crate::cmd::status::inactive;
 use crate::cmd::target::full_name;
 use crate::failure::{Exit, Failure};
@@ -128,6 +133,65 @@ fn ensure_distinct(sites: &[Site]) -> Result<(), Failure> {
     Ok(())
 }
 
+fn swap_values(sites: &mut [Site], other: &mut [Option<serde_json::Value>]) {
+    for (site, values) in sites.iter_mut().zip(other) {
+        if let Some(values) = values {
+            std::mem::swap(&mut site.values, values);
+        }
+    }
+}
+
+/// Tries the ways from each cluster to all others. Fails if raft would not work, and returns the warnings.
+async fn prove(sites: &[Site], progress: &Progress) -> Result<Vec<Finding>, Failure> {
+    let found = futures::future::join_all(sites.iter().map(|site| ways::prove(site, sites, progress))).await;
+    let found = found.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+    if let Some(Finding { place, message, remedy, .. }) =
+        found.iter().find(|one| one.severity == Severity::Error)
+    {
+        let message = format!("the agents run, but members would not reach each other: in {place} {message}");
+        return Err(
+            Failure::message(Exit::Unreachable, message).hint(format!("{remedy}, and run the command again"))
+        );
+    }
+    if found.iter().all(|one| one.check != "raft") {
+        progress.done("pods of each cluster reach all others");
+    }
+    Ok(found)
+}
+
+/// Repeats the checks of an installation in one cluster, for `doctor`. `agents` is `NAMESPACE/RELEASE`.
+pub(in crate::cmd) async fn diagnose(context: &str, agents: &str) -> Result<Vec<Finding>, Failure> {
+    let (charts, progress) = (tempfile::tempdir()?, Progress::start(Duration::from_mins(3)));
+    charts::unpack(charts.path())?;
+    let (namespace, release) = agents.split_once('/').unwrap_or((agents, "quorate"));
+    let (namespace, release, charts) = (namespace.to_owned(), release.to_owned(), charts.path().to_owned());
+    let mut site =
+        Site::read(&Cluster { namespace, release, charts, ..Cluster::default() }, &format!("={context}"))
+            .await?;
+    site.values = site.installed.clone().ok_or_else(|| {
+        Failure::message(Exit::Usage, format!("context {context} has no Helm release {agents}"))
+            .hint("--agents names another one; --platform needs the values that Helm stores")
+    })?;
+    site.render().await?;
+    let failed = |check: &str, failure: Failure| Finding {
+        severity: Severity::Error,
+        check: check.to_owned(),
+        place: site.name().to_owned(),
+        message: failure.causes(),
+        remedy: failure
+            .remedy()
+            .filter(|hint| *hint != check::SKIP)
+            .unwrap_or("repair that, and run this command again")
+            .to_owned(),
+    };
+    let mut findings = platform::findings(&site);
+    let (pods, ways) =
+        futures::future::join(trial::start(&site, true, &progress), ways::prove(&site, &[], &progress)).await;
+    findings.extend(pods.err().map(|failure| failed("pods", failure)));
+    findings.extend(ways.unwrap_or_else(|failure| vec![failed("raft", failure)]));
+    Ok(findings)
+}
+
 struct Installer {
     common: Common,
     charts: TempDir,
@@ -210,7 +274,7 @@ impl Installer {
         progress.show("checking the clusters");
         let examine = async |site: &mut Site| {
             site.render().await?;
-            site.endpoint = site.read_endpoint().await?;
+            site.endpoints = site.read_endpoints().await?;
             if let Some(removed) = removed {
                 ensure_unused(site, removed).await?;
             }
@@ -227,6 +291,8 @@ impl Installer {
                 format!("nothing was changed:\n  {}", problems.join("\n  ")),
             ));
         }
+        let mut findings: Vec<_> =
+            sites.iter().filter(|_| removed.is_none()).flat_map(platform::findings).collect();
         if let Some(folder) = &common.output_dir {
             values::set_peers(&mut sites, request);
             folder::check(folder, &sites, values::absent(&sites, removed).first())?;
@@ -234,21 +300,28 @@ impl Installer {
                 folder::store(folder, &sites, removed)?;
             }
         } else if !common.dry_run {
-            trial::run(&mut sites, !common.skip_checks && removed.is_none(), &progress).await?;
-            values::set_peers(&mut sites, request);
-            let first: Vec<_> = sites
-                .iter_mut()
-                .map(|site| values::first_stage(site).unwrap_or_else(|| site.values.clone()))
-                .collect();
-            let last: Vec<_> = sites.iter().map(|site| site.values.clone()).collect();
-            if first != last {
-                rollout::run(&sites, &first, removed, &progress).await?;
-                progress.done("the gateways work, so the members follow");
+            let (checks, proves) = (!common.skip_checks, !common.skip_checks && removed.is_none());
+            trial::run(&mut sites, proves, &progress).await?;
+            for site in &mut sites {
+                site.awaits_upgrade = site.version.is_some();
             }
-            rollout::run(&sites, &last, removed, &progress).await?;
+            let mut other: Vec<_> = sites.iter_mut().map(values::first_stage).collect();
+            if other.iter().any(Option::is_some) {
+                swap_values(&mut sites, &mut other);
+                rollout::run(&mut sites, request, checks, &progress).await?;
+                if proves {
+                    prove(&sites, &progress).await?;
+                }
+                progress.done("the gateways work, so the members follow");
+                swap_values(&mut sites, &mut other);
+            }
+            rollout::run(&mut sites, request, checks, &progress).await?;
+            if proves && sites.len() > 1 {
+                findings.extend(prove(&sites, &progress).await?);
+            }
         }
         drop(progress);
-        print(&report::report(&sites, &common, removed)?);
+        print(&report::report(&sites, &common, removed, &findings)?);
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -1,23 +1,29 @@
 //! The output of a finished command: the clusters, and what to do next.
 
+use quorate_core::doctor::Finding;
 use serde_json::{Value, json};
 
 use super::args::Common;
-use super::cluster::{items, text};
 use super::site::Site;
 use super::values::has_others;
+use crate::cmd::mesh::cluster::{items, text};
 use crate::failure::Failure;
 use crate::output::{Plain, json};
 
-pub(super) fn report(sites: &[Site], common: &Common, removed: Option<&str>) -> Result<String, Failure> {
+pub(super) fn report(
+    sites: &[Site],
+    common: &Common,
+    removed: Option<&str>,
+    findings: &[Finding],
+) -> Result<String, Failure> {
     let lacks =
-        |site: &&Site| has_others(&site.values) && (site.roots().is_none() || site.endpoint.is_none());
+        |site: &&Site| has_others(&site.values) && (site.roots().is_none() || site.endpoints.is_empty());
     let incomplete: Vec<_> =
         sites.iter().filter(|_| common.output_dir.is_some()).filter(lacks).map(Site::name).collect();
     let clusters: Vec<Value> = sites.iter().map(Site::summary).collect();
     let plain = json!({
         "mesh": sites.first().map(|site| &site.values["mesh"]["id"]), "dryRun": common.dry_run, "clusters": clusters,
-        "removed": removed, "outputDir": common.output_dir, "incomplete": incomplete,
+        "removed": removed, "outputDir": common.output_dir, "incomplete": incomplete, "findings": findings,
     });
     match common.output {
         Plain::Json => json::json(&plain),
@@ -25,6 +31,12 @@ pub(super) fn report(sites: &[Site], common: &Common, removed: Option<&str>) -> 
         Plain::Table => Ok(clusters
             .iter()
             .map(line)
+            .chain(findings.iter().map(|Finding { severity, place, message, remedy, .. }| {
+                format!(
+                    "{}: {place}: {message}\n  remedy: {remedy}\n",
+                    format!("{severity:?}").to_lowercase()
+                )
+            }))
             .chain([next(sites, common, removed, &incomplete), "\n".to_owned()])
             .collect()),
     }

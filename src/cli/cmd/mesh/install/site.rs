@@ -4,10 +4,10 @@ use quorate_kubernetes::network::entrance::Entrance;
 use serde_json::{Value, json};
 
 use super::charts;
-use super::cluster::{Cluster, items, parsed, text};
+use crate::cmd::mesh::cluster::{Cluster, items, parsed, text};
 use crate::failure::{Exit, Failure};
 
-const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io";
+const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// One cluster of the mesh.
 #[derive(Debug, Default)]
@@ -23,17 +23,23 @@ pub(super) struct Site {
     pub(super) releases: Value,
     pub(super) kubernetes: String,
     pub(super) nodes: Value,
-    /// Its gateways of the Gateway API, and the version of `TLSRoute` that it serves.
+    /// The API groups that it serves, which tell of its platform.
+    pub(super) groups: Value,
+    /// The NetworkPolicies in the namespace of the agents.
+    pub(super) policies: Value,
+    /// Its gateways of the Gateway API, and the versions of `TLSRoute` that it serves, the best first.
     pub(super) gateways: Value,
-    pub(super) route_version: Option<&'static str>,
+    pub(super) route_versions: Vec<String>,
     /// What its agent has published: roots and identity.
     pub(super) bundle: Value,
     /// The values that it gets.
     pub(super) values: Value,
     /// What the chart renders from them.
     pub(super) objects: Vec<Value>,
-    /// Where the agents of other clusters reach it.
-    pub(super) endpoint: Option<String>,
+    /// Where the agents of other clusters reach it; empty while that is not known.
+    pub(super) endpoints: Vec<String>,
+    /// Whether its release still has the values from before this command. Then its endpoints may not serve yet.
+    pub(super) awaits_upgrade: bool,
 }
 
 impl Site {
@@ -59,7 +65,10 @@ impl Site {
             }
             None => None,
         };
-        let nodes = cluster.get_if_permitted(&["nodes"]).await?.unwrap_or_default()["items"].take();
+        let nodes = cluster.list_if_permitted("", "nodes").await?.unwrap_or_default();
+        let groups = parsed(&cluster.kubectl(&["get", "--raw=/apis"], "").await?)?["groups"].take();
+        // A user who may not read them has to know about them.
+        let policies = cluster.get(&["networkpolicies"]).await.unwrap_or_default()["items"].take();
         let bundles = cluster.get(&["configmaps", "--selector=quorate.dev/kind=bundle"]).await?;
         let bundle = bundles["items"][0]["data"].clone();
         let kubernetes = text(&server["gitVersion"]).to_owned();
@@ -71,6 +80,8 @@ impl Site {
             releases,
             kubernetes,
             nodes,
+            groups,
+            policies,
             bundle,
             ..Self::default()
         };
@@ -79,27 +90,34 @@ impl Site {
     }
 
     async fn read_gateways(&mut self) -> Result<(), Failure> {
-        let served = async |path: String| match self.cluster.kubectl(&["get", "--raw", &path], "").await {
-            Err(failure) if failure.to_string().contains("(NotFound)") => Ok(Value::Null),
-            result => parsed(&result?),
-        };
-        if served(GATEWAY_API.to_owned()).await?.is_null() {
-            return Ok(());
-        }
-        for version in ["v1", "v1alpha2"] {
-            if items(&served(format!("{GATEWAY_API}/{version}")).await?["resources"])
-                .any(|kind| kind["name"] == "tlsroutes")
-            {
-                let all = self
+        let group =
+            items(&self.groups).find(|group| group["name"] == GATEWAY_API).cloned().unwrap_or_default();
+        for version in ["v1", "v1alpha3", "v1alpha2"] {
+            if items(&group["versions"]).any(|served| served["version"] == version) {
+                let kinds = self
                     .cluster
-                    .get_if_permitted(&["gateways.gateway.networking.k8s.io", "--all-namespaces"])
+                    .kubectl(&["get", &format!("--raw=/apis/{GATEWAY_API}/{version}")], "")
                     .await?;
-                (self.gateways, self.route_version) =
-                    (all.unwrap_or_default()["items"].take(), Some(version));
-                break;
+                let has_routes = items(&parsed(&kinds)?["resources"]).any(|kind| kind["name"] == "tlsroutes");
+                self.route_versions.extend(has_routes.then(|| version.to_owned()));
             }
         }
+        if !self.route_versions.is_empty() {
+            self.gateways =
+                self.cluster.list_if_permitted(GATEWAY_API, "gateways").await?.unwrap_or_default();
+        }
         Ok(())
+    }
+
+    /// Whether it serves an API group.
+    pub(super) fn serves(&self, group: &str) -> bool {
+        items(&self.groups).any(|served| served["name"] == group)
+    }
+
+    /// The rendered configuration of its agents.
+    pub(super) fn config(&self) -> Value {
+        let parse = |object: &Value| serde_saphyr::from_str(object["data"]["quorate.yaml"].as_str()?).ok();
+        self.objects.iter().find_map(parse).unwrap_or_default()
     }
 
     /// Its name in the mesh, once it has values.
@@ -159,7 +177,7 @@ impl Site {
     }
 
     /// Where other clusters reach it now.
-    pub(super) async fn read_endpoint(&self) -> Result<Option<String>, Failure> {
+    pub(super) async fn read_endpoints(&self) -> Result<Vec<String>, Failure> {
         let parent = self.parent();
         let entrance = if parent.is_null() {
             let service = self.cluster.get(&["service", text(&self.service()["metadata"]["name"])]).await?;
@@ -175,7 +193,7 @@ impl Site {
         let address = self.values["mesh"]["exposure"]["address"]
             .as_str()
             .filter(|host| !host.is_empty() && self.has_gateway());
-        Ok(entrance.and_then(|entrance| entrance.at(address).endpoint()))
+        Ok(entrance.map(|entrance| entrance.at(address).endpoints()).unwrap_or_default())
     }
 
     /// Its line in the output.
@@ -184,7 +202,7 @@ impl Site {
         let route =
             (!parent.is_null()).then(|| format!("{}/{}", text(&parent["namespace"]), text(&parent["name"])));
         json!({
-            "name": self.name(), "context": self.cluster.context, "endpoint": self.endpoint,
+            "name": self.name(), "context": self.cluster.context, "endpoint": self.endpoints.first(),
             "zones": cluster.get("zones").cloned().unwrap_or_else(|| json!([cluster["zone"]])),
             "exposure": self.values["mesh"]["exposure"]["mode"].as_str().unwrap_or("PodNetwork"),
             "gateway": route.or_else(|| self.has_gateway().then(|| "chart".to_owned())),

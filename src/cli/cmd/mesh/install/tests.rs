@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
-use super::cluster::text;
 use super::*;
+use crate::cmd::mesh::cluster::text;
 
 fn new(context: &str) -> Site {
     Site { cluster: Cluster { context: context.to_owned(), ..Cluster::default() }, ..Site::default() }
@@ -20,7 +20,7 @@ fn planned(mut sites: Vec<Site>, set: &[&str]) -> Result<Vec<Site>, Failure> {
     })?;
     values::plan(&mut sites, &request)?;
     for site in &mut sites {
-        site.endpoint = Some(format!("{}.test:8443", site.name()));
+        site.endpoints = vec![format!("{}.test:8443", site.name())];
     }
     values::set_peers(&mut sites, &request);
     Ok(sites)
@@ -145,4 +145,135 @@ fn an_interrupted_release_is_named_with_the_way_out() {
         matches!(&found[..], [only] if only.contains("helm rollback quorate 3 --kube-context east")),
         "{found:?}"
     );
+}
+
+fn serving(context: &str, groups: &[&str]) -> Site {
+    Site { groups: groups.iter().map(|name| json!({"name": name})).collect(), ..new(context) }
+}
+
+#[test]
+fn a_platform_changes_only_new_releases_and_no_given_value() {
+    const SCHEME: &str =
+        "/mesh/gateway/service/annotations/service.beta.kubernetes.io~1aws-load-balancer-scheme";
+    let groups = ["security.openshift.io", "elbv2.k8s.aws"];
+    let state = |site: &Site| json!([site.values["assignedIds"], site.values.pointer(SCHEME)]);
+    let first = planned(vec![serving("east", &groups), new("west")], &[]).unwrap();
+    assert_eq!([state(&first[0]), state(&first[1])], [json!([true, "internet-facing"]), json!([null, null])]);
+    let internal =
+        r"mesh.gateway.service.annotations.service\.beta\.kubernetes\.io/aws-load-balancer-scheme=internal";
+    let given =
+        planned(vec![serving("east", &groups), new("west")], &[internal, "assignedIds=false"]).unwrap();
+    assert_eq!(state(&given[0]), json!([false, "internal"]));
+    let existing =
+        mesh(&[]).into_iter().map(|values| Site { installed: Some(values), ..serving("any", &groups) });
+    assert_eq!(state(&planned(existing.collect(), &[]).unwrap()[0]), json!([null, null]));
+    let added = first.iter().map(|site| installed(&site.values)).chain([new("south")]);
+    assert!(planned(added.collect(), &[]).unwrap()[2].values["assignedIds"].is_null());
+}
+
+#[test]
+fn agents_get_all_addresses_of_a_cluster_and_lose_the_old_ones() {
+    let mut sites: Vec<_> = mesh(&[]).iter().map(installed).collect();
+    for (endpoints, expected) in [
+        (vec!["a:1", "b:1"], json!({"name": "west", "endpoint": "a:1", "alternatives": ["b:1"]})),
+        (vec!["b:1"], json!({"name": "west", "endpoint": "b:1"})),
+    ] {
+        sites[1].endpoints = endpoints.into_iter().map(str::to_owned).collect();
+        values::plan(&mut sites, &Request::default()).unwrap();
+        assert_eq!(sites[0].values["mesh"]["peers"][1], expected);
+        sites[0].installed = Some(sites[0].values.clone());
+    }
+}
+
+#[test]
+fn a_cluster_is_dialled_at_its_old_address_until_it_is_upgraded() {
+    let mut sites: Vec<_> = mesh(&[]).iter().map(installed).collect();
+    for (endpoint, awaits_upgrade, expected) in
+        [("a:1", false, "a:1"), ("b:1", true, "a:1"), ("b:1", false, "b:1")]
+    {
+        (sites[1].endpoints, sites[1].awaits_upgrade) = (vec![endpoint.to_owned()], awaits_upgrade);
+        values::plan(&mut sites, &Request::default()).unwrap();
+        assert_eq!(sites[0].values["mesh"]["peers"][1]["endpoint"], expected);
+        sites[0].installed = Some(sites[0].values.clone());
+    }
+}
+
+fn with_listener(site: Site, versions: &[&str], status: &Value) -> Site {
+    let listener = json!({"name": "tls", "tls": {"mode": "Passthrough"}, "allowedRoutes": {"namespaces": {"from": "All"}}});
+    let gateway = json!({"metadata": {"namespace": "edge", "name": "one"}, "spec": {"listeners": [listener]}, "status": {"listeners": [status]}});
+    Site {
+        gateways: json!([gateway]),
+        route_versions: versions.iter().map(|one| (*one).to_owned()).collect(),
+        ..site
+    }
+}
+
+#[test]
+fn only_a_listener_that_works_is_chosen() {
+    for (status, chosen) in [
+        (json!({"name": "tls", "supportedKinds": [{"kind": "TLSRoute"}]}), true),
+        (json!({"name": "tls", "supportedKinds": []}), false),
+        (json!({"name": "tls", "conditions": [{"type": "Programmed", "status": "False"}]}), false),
+    ] {
+        let sites = planned(vec![with_listener(new("east"), &["v1"], &status), new("west")], &[]).unwrap();
+        assert_eq!(sites[0].values["mesh"]["gateway"]["parentRef"].is_object(), chosen, "{status}");
+    }
+}
+
+#[test]
+fn routes_take_a_new_version_and_a_dropped_one_is_named() {
+    let first =
+        planned(vec![with_listener(new("east"), &["v1alpha2"], &Value::Null), new("west")], &[]).unwrap();
+    let later = |versions| {
+        let east = Site {
+            version: Some(VERSION.to_owned()),
+            ..with_listener(installed(&first[0].values), versions, &Value::Null)
+        };
+        let east = planned(vec![east, installed(&first[1].values)], &[]).unwrap().remove(0);
+        (east.values["mesh"]["gateway"]["routeVersion"].clone(), checks::unserved_routes(&east).is_some())
+    };
+    assert_eq!([later(&["v1", "v1alpha2"]), later(&["v1"])], [(json!("v1"), false), (json!("v1"), true)]);
+}
+
+#[test]
+fn an_upgrade_waits_for_each_voter_that_was_alive_before() {
+    let health = |alive: usize, voters: usize| {
+        let status = crate::cmd::status::tests::fixture(|status| {
+            (status.arithmetic.alive, status.arithmetic.voters) = (alive, voters);
+        });
+        health::Health(
+            [("east".to_owned(), (quorate_core::report::SiteReport::default(), vec![status]))].into(),
+        )
+    };
+    for (before, now, goes_on) in [
+        ((3, 3), (3, 3), true),
+        ((3, 3), (2, 3), false),
+        ((2, 3), (2, 3), true),
+        ((5, 5), (3, 3), true),
+        ((3, 3), (0, 0), false),
+    ] {
+        assert_eq!(
+            health(now.0, now.1).weakened(&health(before.0, before.1), &[]).is_none(),
+            goes_on,
+            "{before:?} {now:?}"
+        );
+    }
+    assert!(health::Health::default().weakened(&health(3, 3), &[]).is_some());
+}
+
+#[test]
+fn a_gateway_is_not_replaced_while_an_etcd_depends_on_its_cluster() {
+    let without = |lost: &str| {
+        let status = crate::cmd::status::tests::fixture(|status| {
+            for member in status.members.iter_mut().filter(|member| member.site == lost) {
+                (member.state, status.arithmetic.alive) = ("unknown".to_owned(), 2);
+            }
+        });
+        let health = health::Health(
+            [("east".to_owned(), (quorate_core::report::SiteReport::default(), vec![status]))].into(),
+        );
+        ["east", "west"].map(|site| (health.depending_on(site).is_some(), health.lacks_voters(site)))
+    };
+    assert_eq!(without("none"), [(false, false); 2]);
+    assert_eq!(without("west"), [(true, false), (false, true)]);
 }

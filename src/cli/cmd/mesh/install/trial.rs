@@ -1,22 +1,19 @@
-//! The checks that only an attempt can make: whether images are pulled, and a load balancer gets an address.
+//! The checks that only an attempt can make: whether pods are admitted, images run, volumes are made, and a load balancer
+//! gets an address.
 
 use futures::future::join_all;
-use quorate_core::federation::spec::DEFAULT_VERSION;
-use quorate_kubernetes::watch::pod_problems;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::cluster::{items, text};
 use super::overrides::merge;
 use super::progress::{Polled, Progress};
 use super::site::Site;
 use super::values::has_others;
+use super::{check, jobs, platform, ways};
+use crate::cmd::mesh::cluster::text;
 use crate::failure::{Exit, Failure};
 use crate::pod::Pod;
 
-const PULL_FAILURES: [&str; 4] =
-    ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
-
-/// Tries both in all clusters, and gives each its endpoint. After a failure it deletes what it has created.
+/// Tries them in all clusters, and gives each its endpoints. After a failure it deletes what it has created.
 pub(super) async fn run(sites: &mut [Site], images: bool, progress: &Progress) -> Result<(), Failure> {
     let mut created = vec![Vec::new(); sites.len()];
     let pulls = async |(site, created): (&Site, &mut Vec<String>)| {
@@ -26,7 +23,14 @@ pub(super) async fn run(sites: &mut [Site], images: bool, progress: &Progress) -
         {
             created.push(format!("namespace/{namespace}"));
         }
-        if images { pull(site, progress).await } else { Ok(()) }
+        for label in platform::namespace_labels(site).iter().filter(|_| has_others(&site.values)) {
+            // Without it an upgrade relies on mesh.gateway.minReadySeconds alone.
+            if site.cluster.kubectl(&["label", "namespace", namespace, label], "").await.is_err() {
+                progress
+                    .done(&format!("{}: namespace {namespace} has not got the label {label}", site.name()));
+            }
+        }
+        if images { start(site, false, progress).await } else { Ok(()) }
     };
     let mut result: Result<(), Failure> =
         join_all(sites.iter().zip(&mut created).map(pulls)).await.into_iter().collect();
@@ -44,75 +48,23 @@ pub(super) async fn run(sites: &mut [Site], images: bool, progress: &Progress) -
     result
 }
 
-/// A pod like those of the agents that prints the versions of quorate and of the default etcd.
-fn probe(site: &Site, name: &str) -> Value {
-    let pod = &site.object("StatefulSet", "agent")["spec"]["template"]["spec"];
-    let config = site
-        .objects
-        .iter()
-        .find_map(|object| serde_saphyr::from_str::<Value>(object["data"]["quorate.yaml"].as_str()?).ok())
-        .unwrap_or_default();
-    let agent = &pod["containers"][0];
-    let programs = [
-        ("quorate", &agent["image"], "/quorate"),
-        ("etcd", &config["kubernetes"]["etcdImages"][DEFAULT_VERSION], "/usr/local/bin/etcd"),
-    ];
-    let containers = programs.iter().filter(|(_, image, _)| image.is_string()).map(|(name, image, program)| {
-        json!({
-            "name": name, "image": image, "command": [program, "--version"], "imagePullPolicy": agent["imagePullPolicy"],
-            "securityContext": agent["securityContext"], "resources": agent["resources"],
-        })
-    });
-    let mut spec = json!({"restartPolicy": "Never", "automountServiceAccountToken": false, "containers": containers.collect::<Value>()});
-    for field in ["imagePullSecrets", "securityContext", "nodeSelector", "tolerations"] {
-        spec[field] = pod[field].clone();
-    }
-    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
-}
-
-async fn pull(site: &Site, progress: &Progress) -> Result<(), Failure> {
-    const SKIP: &str = "--skip-checks installs without this pod";
-    let name = format!("{}-check-{:04x}", site.agents(), rand::random::<u16>());
-    let create = async || match site
-        .cluster
-        .kubectl(&["create", "--validate=false", "--filename=-"], &probe(site, &name).to_string())
-        .await
-    {
-        Ok(_) => Ok(Polled::Done(())),
-        Err(failure) if failure.to_string().contains("serviceaccount \"default\" not found") => {
-            Ok(Polled::Pending("the namespace is being set up".to_owned()))
-        }
-        Err(mut failure) => {
-            failure.exit = Exit::Usage;
-            Err(failure.hint(SKIP))
-        }
+/// Starts the programs in a pod with volumes: of `all` classes, or of those that are new to the site.
+pub(super) async fn start(site: &Site, all: bool, progress: &Progress) -> Result<(), Failure> {
+    let job = jobs::images(site, &check::name(site), &jobs::claims(site, all), progress.seconds());
+    let (pod, _) = check::run(site, job, |_| Vec::new(), progress).await?;
+    let Some(failed) = check::ours(&pod).find(|one| one["state"]["terminated"]["exitCode"] != 0) else {
+        return Ok(());
     };
-    progress.until(site.name(), SKIP, create).await?;
-    let pulled = async || {
-        let pod = site.cluster.get(&["pod", &name]).await?;
-        let containers = || items(&pod["status"]["containerStatuses"]);
-        if let Some(failed) = containers()
-            .find(|container| PULL_FAILURES.contains(&text(&container["state"]["waiting"]["reason"])))
-        {
-            let value = if failed["name"] == "etcd" { "members.etcdImages" } else { "image.repository" };
-            let message = format!(
-                "{} cannot pull {}: {}",
-                site.name(),
-                text(&failed["image"]),
-                text(&failed["state"]["waiting"]["message"])
-            );
-            return Err(Failure::message(Exit::Usage, message).hint(format!("copy it to a registry that the cluster reaches, and set {value}; a private one needs image.pullSecrets")));
-        }
-        let started = containers().next().is_some()
-            && containers().all(|container| container["state"]["waiting"].is_null());
-        Ok(if started {
-            Polled::Done(())
-        } else {
-            Polled::Pending(pod_problems::of_json(&pod).unwrap_or_else(|| "pulling the images".to_owned()))
-        })
-    };
-    let result = progress.until(site.name(), SKIP, pulled).await;
-    result.and(site.cluster.kubectl(&["delete", "pod", &name, "--wait=false"], "").await.map(drop))
+    let (end, node) = (&failed["state"]["terminated"], text(&pod["spec"]["nodeName"]));
+    let message = format!(
+        "{} cannot run {} on node {node}: exit code {}: {}",
+        site.name(),
+        text(&failed["image"]),
+        end["exitCode"],
+        text(&end["message"]).trim()
+    );
+    let hint = format!("set {} to an image for the architecture of the nodes", check::value_of(failed));
+    Err(Failure::message(Exit::Usage, message).hint(hint))
 }
 
 /// Creates the Service for other clusters ahead of its release, which takes it over, and waits for its address.
@@ -123,27 +75,26 @@ async fn open(site: &mut Site, created: &mut Vec<String>, progress: &Progress) -
     }
     let (cluster, object) = (&site.cluster, format!("service/{}", text(&service["metadata"]["name"])));
     let existing = cluster.get(&[&object]).await?;
-    if existing["spec"]["type"] != service["spec"]["type"] {
+    // A change may replace a load balancer, so one that is in use gets it in the turn of its cluster.
+    if site.version.is_none() || existing["spec"]["type"] != service["spec"]["type"] {
         let owner = json!({"meta.helm.sh/release-name": cluster.release, "meta.helm.sh/release-namespace": cluster.namespace});
         merge(&mut service, &json!({"metadata": {"annotations": owner}}));
-        cluster
-            .kubectl(
-                &["apply", "--server-side", "--force-conflicts", "--field-manager=helm", "--filename=-"],
-                &service.to_string(),
-            )
-            .await?;
+        cluster.apply(&service, &["--force-conflicts", "--field-manager=helm"]).await?;
         created.extend(existing.is_null().then(|| object.clone()));
     }
-    let section = if site.has_gateway() { "mesh.gateway.service" } else { "mesh.service" };
+    let section = platform::entrance_section(&site.values);
     let hint = format!("if the cluster has no load balancers, use its nodes: --set {section}.type=NodePort");
     let assigned = async || {
-        Ok(site.read_endpoint().await?.map_or_else(
-            || Polled::Pending(format!("{object} has no address from a load balancer")),
-            Polled::Done,
-        ))
+        let endpoints = site.read_endpoints().await?;
+        let pending = Polled::Pending(format!("{object} has no address from a load balancer"));
+        Ok(if endpoints.is_empty() { pending } else { Polled::Done(endpoints) })
     };
-    let endpoint = progress.until(site.name(), &hint, assigned).await?;
-    progress.done(&format!("{}: other clusters enter at {endpoint}", site.name()));
-    site.endpoint = Some(endpoint);
+    site.endpoints = progress.until_in(site, text(&service["metadata"]["name"]), &hint, assigned).await?;
+    let kind = match ways::resolve(&site.endpoints).await {
+        Some(address) if platform::is_private(address.ip()) => ", a private address",
+        Some(_) => ", a public address",
+        None => "",
+    };
+    progress.done(&format!("{}: other clusters enter at {}{kind}", site.name(), site.endpoints.join(", ")));
     Ok(())
 }

@@ -6,16 +6,19 @@ use quorate_core::id::{SiteName, ZoneName};
 use quorate_kubernetes::names::NODE_ZONE;
 use serde_json::{Value, json};
 
-use super::cluster::{items, text};
 use super::overrides::{Overrides, merge};
+use super::platform;
 use super::site::Site;
+use crate::cmd::mesh::cluster::{items, text};
 use crate::failure::{Exit, Failure};
 
 const TRUST_DOMAIN: &str = "quorate.internal";
 const GATEWAY: &str = "Gateway";
 /// What a new cluster does not take over from the values of an existing one: a section and its field.
-const LOCAL: [(&str, &str); 7] = [
+const LOCAL: [(&str, &str); 9] = [
     ("", "cluster"),
+    ("", "openshift"),
+    ("", "assignedIds"),
     ("/mesh", "peers"),
     ("/mesh/exposure", "address"),
     ("/mesh/service", "loadBalancerIP"),
@@ -127,6 +130,7 @@ pub(super) fn plan(sites: &mut [Site], request: &Request) -> Result<(), Failure>
     set_peers(sites, request);
     for site in sites.iter_mut() {
         expose(site, request.gateway.as_deref())?;
+        platform::adapt(site);
     }
     if let Some(choice) = &request.gateway
         && !sites.iter().any(|site| uses_gateway(&site.values, choice))
@@ -215,7 +219,7 @@ fn members_use_gateway(values: &Value) -> bool {
     values["mesh"]["exposure"]["mode"] == GATEWAY && has_others(values)
 }
 
-fn has_gateway(values: &Value) -> bool {
+pub(super) fn has_gateway(values: &Value) -> bool {
     members_use_gateway(values) || values["mesh"]["gateway"]["enabled"] == true
 }
 
@@ -249,10 +253,11 @@ fn expose(site: &mut Site, choice: Option<&str>) -> Result<(), Failure> {
         && parent(&site.values).is_none()
         && let Some(listener) = listener(site, choice)?
     {
-        merge(
-            &mut site.values,
-            &json!({"mesh": {"gateway": {"parentRef": listener, "routeVersion": site.route_version}}}),
-        );
+        merge(&mut site.values, &json!({"mesh": {"gateway": {"parentRef": listener}}}));
+    }
+    // The Gateway API drops old versions, so a release takes each new one as soon as it is served.
+    if let Some(version) = site.route_versions.first().filter(|_| parent(&site.values).is_some()) {
+        site.values["mesh"]["gateway"]["routeVersion"] = version.as_str().into();
     }
     if members_use_gateway(&before) && parent(&before) != parent(&site.values) {
         let message =
@@ -266,16 +271,26 @@ fn expose(site: &mut Site, choice: Option<&str>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The listener of the Gateway API that a site uses: one that passes TLS through for any name and namespace.
+/// The listener of the Gateway API that a site uses: one that works, and passes TLS through for any name and namespace.
 fn listener(site: &Site, choice: Option<&str>) -> Result<Option<Value>, Failure> {
-    let suits = |listener: &&Value| {
-        listener["tls"]["mode"] == "Passthrough"
+    let suits = |gateway: &Value, listener: &Value| {
+        let has_routes =
+            |kinds: &Value| kinds.is_null() || items(kinds).any(|kind| kind["kind"] == "TLSRoute");
+        let status = items(&gateway["status"]["listeners"]).find(|status| status["name"] == listener["name"]);
+        let status = status.unwrap_or(&Value::Null);
+        let is_refused = |one: &Value| {
+            ["Accepted", "Programmed"].contains(&text(&one["type"])) && one["status"] == "False"
+        };
+        has_routes(&listener["allowedRoutes"]["kinds"])
+            && has_routes(&status["supportedKinds"])
+            && !items(&status["conditions"]).any(is_refused)
+            && listener["tls"]["mode"] == "Passthrough"
             && listener["hostname"].is_null()
             && listener["allowedRoutes"]["namespaces"]["from"] == "All"
     };
     let reference = |gateway: &Value| {
         let (namespace, name) = (text(&gateway["metadata"]["namespace"]), text(&gateway["metadata"]["name"]));
-        let listener = items(&gateway["spec"]["listeners"]).find(suits)?;
+        let listener = items(&gateway["spec"]["listeners"]).find(|listener| suits(gateway, listener))?;
         Some((
             format!("{namespace}/{name}"),
             json!({"namespace": namespace, "name": name, "sectionName": listener["name"]}),
@@ -286,7 +301,7 @@ fn listener(site: &Site, choice: Option<&str>) -> Result<Option<Value>, Failure>
         Some("chart") => Ok(None),
         Some(name) => found.remove(name).map(Some).ok_or_else(|| {
             let message = format!(
-                "{} has no Gateway {name} that passes TLS through for all host names and namespaces",
+                "{} has no Gateway {name} with a working listener that passes TLS through for all host names and namespaces",
                 site.name()
             );
             refusal(Exit::Usage, message, "give it such a listener, or use --gateway chart")
@@ -306,19 +321,25 @@ fn listener(site: &Site, choice: Option<&str>) -> Result<Option<Value>, Failure>
 /// Lists all clusters in the values of each, with the endpoints that are known by now.
 pub(super) fn set_peers(sites: &mut [Site], request: &Request) {
     // Without a gateway an endpoint may be the operator's own way to that cluster, which stays.
-    let replaces = |site: &Site| has_gateway(&site.values) || site.installed.as_ref().is_none_or(has_gateway);
+    let replaces = |site: &Site| {
+        !site.awaits_upgrade && (has_gateway(&site.values) || site.installed.as_ref().is_none_or(has_gateway))
+    };
     let all: Vec<_> =
-        sites.iter().map(|site| (site.name().to_owned(), site.endpoint.clone(), replaces(site))).collect();
+        sites.iter().map(|site| (site.name().to_owned(), site.endpoints.clone(), replaces(site))).collect();
     for site in sites {
         let known = site.installed.iter().flat_map(|values| items(&values["mesh"]["peers"]));
         let mut peers: BTreeMap<&str, Value> =
             known.filter_map(|peer| Some((peer["name"].as_str()?, peer.clone()))).collect();
-        for (name, endpoint, replaces) in &all {
+        for (name, endpoints, replaces) in &all {
             let peer = peers.entry(name).or_insert_with(|| json!({"name": name}));
-            if discovers(&site.values) {
-                peer.as_object_mut().map(|peer| peer.remove("endpoint"));
-            } else if endpoint.is_some() && (*replaces || peer.get("endpoint").is_none()) {
-                peer["endpoint"] = json!(endpoint);
+            let discovered = discovers(&site.values);
+            let Some(fields) = peer.as_object_mut() else { continue };
+            if discovered || (!endpoints.is_empty() && (*replaces || !fields.contains_key("endpoint"))) {
+                fields.retain(|field, _| field != "endpoint" && field != "alternatives");
+                if let Some((first, others)) = endpoints.split_first().filter(|_| !discovered) {
+                    fields.insert("endpoint".to_owned(), json!(first));
+                    fields.extend((!others.is_empty()).then(|| ("alternatives".to_owned(), json!(others))));
+                }
             }
         }
         let given = request.overrides.of(site.name());

@@ -1,8 +1,10 @@
-//! One Kubernetes cluster, through kubectl and helm.
+//! One Kubernetes cluster, through kubectl and helm: only they know all that a kubeconfig and the variables for proxies
+//! can say. Decisions rest on objects and exit codes, never on their messages.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::client::Client;
@@ -13,11 +15,16 @@ use crate::pod::{Pod, output_of};
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cluster {
     pub(super) context: String,
+    /// None = the one that kubectl uses.
+    pub(super) kubeconfig: Option<PathBuf>,
     pub(super) namespace: String,
     pub(super) release: String,
     /// The folder with the charts.
     pub(super) charts: PathBuf,
 }
+
+/// A verb, an API group, a resource, and a namespace that is empty for the whole cluster.
+pub(super) type Right = [String; 4];
 
 /// The entries of a JSON list; none of anything else.
 pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -52,12 +59,49 @@ impl Cluster {
         parsed(&self.kubectl(&[&["get"], what, &["--ignore-not-found", "--output=json"]].concat(), "").await?)
     }
 
-    /// The same for what only a user of the whole cluster may read; none for other users.
-    pub(super) async fn get_if_permitted(&self, what: &[&str]) -> Result<Option<Value>, Failure> {
-        match self.get(what).await {
-            Err(failure) if failure.to_string().contains("(Forbidden)") => Ok(None),
-            result => result.map(Some),
+    /// All objects of a kind in the whole cluster; none if the user may not list them.
+    pub(super) async fn list_if_permitted(
+        &self,
+        group: &str,
+        resource: &str,
+    ) -> Result<Option<Value>, Failure> {
+        match self.get(&[format!("{resource}.{group}").trim_end_matches('.'), "--all-namespaces"]).await {
+            Ok(list) => Ok(Some(list["items"].clone())),
+            Err(failure) => {
+                let right = ["list", group, resource, ""].map(str::to_owned);
+                let is_denied = self.denied([right].into()).await.is_ok_and(|denied| !denied.is_empty());
+                if is_denied { Ok(None) } else { Err(failure) }
+            }
         }
+    }
+
+    /// Applies an object on the server with these flags, and returns the result.
+    pub(super) async fn apply(&self, object: &Value, flags: &[&str]) -> Result<Value, Failure> {
+        let args = [&["apply", "--server-side", "--validate=false", "--filename=-", "--output=json"], flags]
+            .concat();
+        parsed(&self.kubectl(&args, &object.to_string()).await?)
+    }
+
+    pub(super) async fn delete(&self, object: &str) -> Result<(), Failure> {
+        self.kubectl(&["delete", object, "--ignore-not-found", "--wait=false"], "").await.map(drop)
+    }
+
+    /// Those of the rights that the user lacks.
+    pub(super) async fn denied(&self, rights: BTreeSet<Right>) -> Result<Vec<Right>, Failure> {
+        let review = |[verb, group, resource, namespace]: &Right| {
+            let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+            let asked = json!({"verb": verb, "group": group, "resource": resource, "subresource": subresource, "namespace": namespace});
+            json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "spec": {"resourceAttributes": asked}}).to_string()
+        };
+        let args =
+            ["create", "--validate=false", "--filename=-", r#"--output=jsonpath={.status.allowed}{"\n"}"#];
+        let answers = self.kubectl(&args, &rights.iter().map(review).collect::<String>()).await?;
+        Ok(rights
+            .into_iter()
+            .zip(answers.lines())
+            .filter(|(_, allowed)| *allowed != "true")
+            .map(|(right, _)| right)
+            .collect())
     }
 
     /// The folder of a chart.
@@ -79,6 +123,7 @@ impl Cluster {
         input: &str,
     ) -> Result<String, Failure> {
         let mut command = Command::new(program);
+        command.envs(self.kubeconfig.iter().map(|file| ("KUBECONFIG", file)));
         command.args(flags).args([&self.context, "--namespace", &self.namespace]).args(args);
         let output = output_of(command, input.as_bytes()).await.map_err(|error| {
             Failure::message(Exit::Usage, format!("cannot start {program}: {error}"))
