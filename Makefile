@@ -1,7 +1,7 @@
 # `make` prints what there is. Each target installs what it needs (e2e/stack/setup.sh).
 .DEFAULT_GOAL := help
 .PHONY: help check test test-all test-load verdict measure lint setup demo operations day2 compat scenarios reports bad-input hostile test-snapshot \
-  test-backup test-core sim histories mutants exhaustive chaos bench-plan bench-agent bench-gateway bench-stall bench-backup fuzz fmt gen check-gen etcd \
+  test-backup test-core sim histories mutants exhaustive chaos bench-plan bench-agent bench-gateway bench-peers bench-stall bench-backup fuzz fmt gen check-gen etcd \
   images kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup e2e-gardener test-rbac lint-charts dist test-dist clean
 
 # Arguments of the program behind a target, the number of simulated histories, the minors of etcd to build.
@@ -134,6 +134,9 @@ bench-agent: ## One agent with 1,000 idle federations, a quarter of an hour; sho
 
 bench-gateway: ## The gateway beside a direct connection and HAProxy, a few minutes; short: ARGS="--puts 1000 --snapshots 1"
 	@e2e/tools/bench_gateway/run.sh $(ARGS)
+
+bench-peers: ## Raft through the supervisors beside members that dial directly, five minutes
+	@e2e/stack/bench-peers.sh $(ARGS)
 
 bench-stall: ## A large etcd with quorate beside the same one without, half an hour; short: ARGS="--mib 100 --leases 2000 --seconds 90"
 	@e2e/stack/bench-stall.sh $(ARGS)

@@ -51,6 +51,7 @@
   limits:
     - {figure: gaps_ms, at_most: 5000, what: "longest time without a write in any case, also when a member or a cluster is lost"}
     - {figure: api_server_away_gap_ms, at_most: 999, what: "longest time without a write while an API server is away, which is less than an election takes"}
+    - {figure: moved_gap_ms, at_most: 20000, what: "longest time without a write when all load balancers get other addresses while no agent runs"}
     - {figure: quorate_s, at_most: 60, what: from the manifest in three clusters to three settled voters}
     - {figure: first_write_s, at_most: 120, what: "from `mesh install` in three fresh clusters to the first write"}
     - {figure: new_user_ms, at_most: 5000, what: from the creation of an EtcdUser to its first write}
@@ -94,6 +95,15 @@
     - {figure: cpu_cores, at_most: 0.25, what: processor cores that one agent uses, readme: true}
     - {figure: rss_mib, at_most: 295, target: 256, what: resident memory of one agent, readme: true}
     - {figure: status_ms, at_most: 2500, target: 2000, what: from a change of a member until the API server shows it}
+
+- name: bench-peers
+  command: make bench-peers
+  conditions: a release build beside that of 0.3, whose members dial directly; all sites on one machine, without a delay between them
+  limits:
+    - {figure: put_p50_us, at_most: 1.3, target: 1.1, times: direct_put_p50_us, what: median time of a write through the supervisors}
+    - {figure: put_p99_us, at_most: 1.3, target: 1.1, times: direct_put_p99_us, what: 99th percentile of that time}
+    - {figure: snapshot_ms, at_most: 1.4, target: 1.1, times: direct_snapshot_ms, what: median time of a raft snapshot through a supervisor}
+    - {figure: more_supervisor_kib, at_most: 4096, target: 2048, what: additional memory of a supervisor}
 
 - name: bench-gateway
   command: make bench-gateway

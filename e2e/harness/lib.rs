@@ -19,6 +19,7 @@ pub mod page;
 pub mod process;
 pub mod programs;
 pub mod progress;
+pub mod proxy;
 pub mod relay;
 pub mod released;
 pub mod sites;

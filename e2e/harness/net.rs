@@ -154,6 +154,24 @@ impl Net {
         others.into_iter().try_for_each(|other| self.cut_one_way(other, site, Traffic::All))
     }
 
+    /// Drops the packets of all connections that exist between the sites, like a firewall that has lost its table. New
+    /// ones get other source ports, and work.
+    pub fn forget(&self) -> Result<()> {
+        for (_, _, site) in &self.sites {
+            let path = site.path();
+            run(&path, "sysctl -q net.ipv4.ip_local_port_range=61000\t65000")?;
+            for (_, other, _) in self.sites.iter().filter(|(_, _, other)| other.path() != path) {
+                run(
+                    &path,
+                    &format!(
+                        "iptables -w -A INPUT -s {other} -p tcp -m multiport --ports 32768:60999 -j DROP"
+                    ),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes all cuts.
     pub fn heal(&self) -> Result<()> {
         self.sites.iter().try_for_each(|(_, _, site)| run(&site.path(), "iptables -w -F INPUT"))

@@ -8,7 +8,7 @@ use quorate_link::etcd::EtcdClient;
 use quorate_link::pki::Pair;
 use quorate_link::tls::EtcdTls;
 
-use crate::cluster::{Cluster, namespace};
+use crate::cluster::{Cluster, client_address, namespace};
 
 pub(crate) async fn put(cluster: &Cluster, federation: &str, key: &str) -> Result<()> {
     request(cluster, federation, async |client| Ok(client.put(key, "written").await.map(drop)?)).await
@@ -33,7 +33,7 @@ async fn request(
     let [roots, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|file| folder.path().join(file));
     let tls = EtcdTls::load(roots, Pair { cert, key })?;
     let service = cluster.get(namespace(), "service", &name).await?.context("no Service for clients")?;
-    let address = format!("{}:2379", service["spec"]["clusterIP"].as_str().unwrap_or_default());
+    let address = client_address(&service)?;
     let url = format!("https://{name}.{}.svc:2379", namespace());
     // A thread has one network namespace.
     let in_node = || {

@@ -196,8 +196,13 @@ impl Cluster {
 
     /// Replaces it by a new one without anything of quorate.
     pub(crate) async fn recreate(&self) -> Result<()> {
+        self.recreate_with("").await
+    }
+
+    /// The same as a variant of `cluster.sh`.
+    pub(crate) async fn recreate_with(&self, variant: &str) -> Result<()> {
         self.script("down", &[]).await?;
-        self.script("up", &[&self.index.to_string(), &self.nodes.to_string()]).await.map(drop)
+        self.script("up", &[&self.index.to_string(), &self.nodes.to_string(), variant]).await.map(drop)
     }
 
     /// The path of a program or folder of `e2e/stack/third-party.sh`.
@@ -283,7 +288,7 @@ impl Cluster {
     pub(crate) async fn expose(&self, name: &str, selector: &Value, port: u16) -> Result<String> {
         let service = json!({
             "apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": namespace()},
-            "spec": {"type": "NodePort", "selector": selector, "ports": [{"port": port}]},
+            "spec": {"type": "NodePort", "ipFamilyPolicy": "PreferDualStack", "selector": selector, "ports": [{"port": port}]},
         });
         let apply = ["apply", "--server-side", "-f", "-", "-o", "jsonpath={.spec.ports[0].nodePort}"];
         Ok(format!("{}:{}", self.node(), self.kubectl_with(&apply, &service.to_string()).await?))
@@ -307,6 +312,12 @@ impl Cluster {
         }
         text
     }
+}
+
+/// The first address of a client Service, with its port.
+pub(crate) fn client_address(service: &Value) -> Result<String> {
+    let ip = service["spec"]["clusterIP"].as_str().context("a Service without an address")?;
+    Ok(std::net::SocketAddr::new(ip.parse()?, 2379).to_string())
 }
 
 /// Runs a program with this input; its output.

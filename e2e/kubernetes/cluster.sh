@@ -1,5 +1,7 @@
 #!/usr/bin/env bash
-# cluster.sh up NAME INDEX [NODES]    a real Kubernetes cluster of 1 to 3 nodes; INDEX (1 to 9) decides its addresses
+# cluster.sh up NAME INDEX [NODES]    a real Kubernetes cluster of 1 to 3 nodes; INDEX (1 to 9) decides its addresses.
+#                                     After NODES, a VARIANT: `nftables` is the mode of kube-proxy instead of `iptables`,
+#                                     and with `ipv6` nodes, pods and Services have that family first, and IPv4 second
 # cluster.sh down NAME                stops it and removes everything of it
 # cluster.sh stop NAME [apiserver]    switches all of its machines off at once, or only the API server; data is kept
 # cluster.sh start NAME [apiserver]   switches them on again
@@ -17,9 +19,10 @@ source "$(dirname "$0")/lib.sh"
 # would mostly look for work. Containers do not inherit this.
 export GOGC=400 GOMAXPROCS=$((($(getconf _NPROCESSORS_ONLN) + 1) / 2))
 
-usage() { die "usage: cluster.sh up NAME INDEX [NODES] | down NAME | stop|start NAME [apiserver] | cut|mend|repair NAME | load NAME ARCHIVE..."; }
+usage() { die "usage: cluster.sh up NAME INDEX [NODES [VARIANT]] | down NAME | stop|start NAME [apiserver] | cut|mend|repair NAME | load NAME ARCHIVE..."; }
 
 node_ip() { printf '10.99.0.%d' $((index * 10 + $1)); }
+node_ipv6() { printf 'fd99::%d' $((index * 10 + $1)); }
 netns() { printf 'quorate-%s-%d' "$name" "$1"; }
 kubectl() { "$programs/kubectl" --kubeconfig "$dir/admin.kubeconfig" --request-timeout=10s "$@"; }
 in_node() { nsenter --net="/run/netns/$(netns "$1")" "${@:2}"; } # not `ip netns exec`: it would hide the cgroups
@@ -62,14 +65,14 @@ make_pki() {
   new_key ca.key
   openssl req -x509 -new -key ca.key -subj "/CN=$name" -days 30 -out ca.crt
   certificate apiserver "/CN=kube-apiserver" \
-    "IP:$(node_ip 1),IP:127.0.0.1,IP:10.96.0.1,DNS:localhost,DNS:kubernetes,DNS:kubernetes.default,DNS:kubernetes.default.svc,DNS:$service"
+    "IP:$(node_ip 1),IP:127.0.0.1,IP:10.96.0.1,IP:fd96::1,DNS:localhost,DNS:kubernetes,DNS:kubernetes.default,DNS:kubernetes.default.svc,DNS:$service"
   certificate admin "/O=system:masters/CN=admin"
   for who in controller-manager scheduler proxy; do
     certificate $who "/CN=system:kube-$who"
     kubeconfig $who "$dir/$who.kubeconfig"
   done
   for ((node = 1; node <= nodes; node++)); do
-    certificate "node-$node" "/O=system:nodes/CN=system:node:$name-$node" "IP:$(node_ip $node),DNS:$name-$node"
+    certificate "node-$node" "/O=system:nodes/CN=system:node:$name-$node" "IP:$(node_ip $node),IP:$(node_ipv6 $node),DNS:$name-$node"
     kubeconfig "node-$node" "$dir/node-$node/kubeconfig"
   done
   new_key service-accounts.key
@@ -100,6 +103,17 @@ network_up() { # call it locked
     done
     # shellcheck disable=SC2016
     in_node $node bash -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
+    [[ $variant != ipv6 ]] || ipv6_up $node
+  done
+}
+
+ipv6_up() { # NODE. No other cluster has this family.
+  local other
+  in_node "$1" sysctl -q net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.accept_dad=0
+  ip -n "$(netns "$1")" address add "$(node_ipv6 "$1")/64" dev eth0 nodad
+  ip -n "$(netns "$1")" route add fd96::/112 dev eth0
+  for ((other = 1; other <= nodes; other++)); do
+    ((other == $1)) || ip -n "$(netns "$1")" route add "fd44:$other::/64" via "$(node_ipv6 $other)"
   done
 }
 
@@ -118,9 +132,12 @@ launch_in_node() { # NODE PROGRAM COMMAND...
 apiserver_ready() { kubectl get --raw=/readyz >/dev/null 2>&1; }
 
 apiserver_up() {
+  local services=10.96.0.0/16 address
+  address=$(node_ip 1)
+  [[ $variant != ipv6 ]] || services=fd96::/112,$services address=$(node_ipv6 1)
   # Kubelets are reached by address: nothing here resolves the names of nodes, and `kubectl exec` and `logs` would hang.
   launch_in_node 1 apiserver "$programs/kube-apiserver" --etcd-servers=http://127.0.0.1:12379 \
-    --service-cluster-ip-range=10.96.0.0/16 --advertise-address="$(node_ip 1)" --secure-port=$port --allow-privileged=true \
+    --service-cluster-ip-range=$services --advertise-address="$address" --secure-port=$port --allow-privileged=true \
     --tls-cert-file="$dir/pki/apiserver.crt" --tls-private-key-file="$dir/pki/apiserver.key" --client-ca-file="$dir/pki/ca.crt" \
     --service-account-key-file="$dir/pki/service-accounts.pub" \
     --service-account-signing-key-file="$dir/pki/service-accounts.key" \
@@ -196,6 +213,7 @@ claim() { # call it locked
   done
   mkdir -p "$dir/pids" "$dir/logs" "$dir/volumes"
   printf 'index=%d\nnodes=%d\nprograms=%q\netcd=%q\nimages=%q\n' "$index" "$nodes" "$programs" "$etcd" "$images" >"$dir/cluster"
+  printf 'variant=%q\n' "$variant" >>"$dir/cluster"
 }
 
 # Importing is most of the time that a node needs to start. So one containerd does it for all, once for these archives.
@@ -236,8 +254,9 @@ give_images() {
 
 up() {
   local node start=$SECONDS archives
-  [[ $# -eq 1 || $# -eq 2 ]] || usage
-  index=$1 nodes=${2:-1}
+  [[ $# -ge 1 && $# -le 3 ]] || usage
+  index=$1 nodes=${2:-1} variant=${3:-}
+  [[ $variant =~ ^(|nftables|ipv6)$ ]] || die "variant $variant: nftables or ipv6"
   [[ $index =~ ^[1-9]$ ]] || die "index $index: 1 to 9"
   [[ $nodes =~ ^[1-3]$ ]] || die "$nodes nodes: 1 to 3"
   "$stack/setup.sh" cluster >&2

@@ -48,7 +48,7 @@ programs_dir() {
 # What `cluster.sh up` recorded about a cluster.
 read_cluster() { # FOLDER
   # shellcheck disable=SC2034
-  index=0 nodes=0 programs='' etcd='' images=''
+  index=0 nodes=0 programs='' etcd='' images='' variant=''
   # shellcheck source=/dev/null
   source "$1/cluster"
 }

@@ -2,6 +2,7 @@
 //! what they need and runs this; without that it has only the test of its own list.
 
 mod application;
+mod balancer;
 mod bare;
 mod bucket;
 mod case;
@@ -18,6 +19,7 @@ mod ports;
 mod rights;
 mod rules;
 mod server;
+mod terminal;
 mod traefik;
 mod users;
 mod writer;

@@ -43,7 +43,7 @@ pub(crate) fn exposure() -> Exposure {
 
 /// The section `mesh` of the values. With a gateway it is what `mesh install` writes.
 fn mesh_values(cluster: &Cluster, others: &[Cluster], build: &Value) -> Value {
-    let gateway = json!({"service": {"loadBalancerIP": cluster.gateway()}, "podAnnotations": build});
+    let gateway = json!({"service": {"loadBalancerIP": cluster.gateway()}, "podAnnotations": build, "minReadySeconds": 0});
     let mut mesh = json!({"id": MESH, "trustDomain": "quorate.test", "gateway": gateway});
     let mut peers: Vec<&Cluster> = others.iter().collect();
     if exposure() == Exposure::Gateway {
@@ -137,6 +137,7 @@ pub(crate) async fn install_release(
     let install = async |cluster: &Cluster| {
         let (name, mut values) = (&cluster.name, values_beside(clusters, cluster));
         values["image"]["tag"] = tag.into();
+        values["mesh"]["gateway"].as_object_mut().map(|gateway| gateway.remove("minReadySeconds"));
         change(&mut values);
         std::fs::write(folder.path().join(name), values.to_string())?;
         // Today's agents would lack permissions under the old chart.

@@ -34,13 +34,21 @@ done
 # Pods keep their address for traffic to pods, and use that of their node outside of the cluster.
 iptables -w -t nat -A POSTROUTING -s 10.244.0.0/16 ! -d 10.244.0.0/16 -j MASQUERADE
 
+ranges="[{\"subnet\": \"10.244.$((number - 1)).0/24\"}]" routes='{"dst": "0.0.0.0/0"}' networks=10.244.0.0/16
+addresses=10.99.0.$((index * 10 + number)) mode=iptables
+[[ $variant != nftables ]] || mode=nftables
+if [[ $variant == ipv6 ]]; then
+  ranges="[{\"subnet\": \"fd44:$number::/64\"}], $ranges" routes+=', {"dst": "::/0"}' networks=fd44::/16,$networks
+  addresses=fd99::$((index * 10 + number)),$addresses
+fi
+
 mkdir -p "$dir/cni" "$dir/containerd" "$dir/kubelet"
 # Point to point, not a bridge: an answer to a pod on the same node passes the node's own tables, as Services need. With
 # a bridge the kernel would need br_netfilter for that.
 cat >"$dir/cni/10-pods.conflist" <<E
 {"cniVersion": "0.4.0", "name": "pods", "plugins": [
   {"type": "ptp", "ipMasq": false, "ipam": {"type": "host-local", "dataDir": "/run/cni",
-    "ranges": [[{"subnet": "10.244.$((number - 1)).0/24"}]], "routes": [{"dst": "0.0.0.0/0"}]}},
+    "ranges": [$ranges], "routes": [$routes]}},
   {"type": "portmap", "capabilities": {"portMappings": true}}]}
 E
 # restrict_oom_score_adj: without CAP_SYS_RESOURCE no process may lower the score, and runc would fail ("can't get final
@@ -59,6 +67,7 @@ state = "/run/containerd"
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "/usr/lib/cni"
     conf_dir = "$dir/cni"
+    ip_pref = "cni"
 E
 # Nothing answers there; a pod that uses the DNS of its node gets an error at once.
 echo "nameserver 10.99.0.1" >"$dir/resolv.conf"
@@ -112,9 +121,9 @@ done
 until apiserver_ready; do sleep 0.5; done
 zones=(a b c)
 keep_running kubelet "$programs/kubelet" --config="$dir/kubelet.yaml" --kubeconfig="$dir/kubeconfig" --root-dir="$dir/kubelet" \
-  --cert-dir="$dir/kubelet/pki" --hostname-override="$node" --node-ip="10.99.0.$((index * 10 + number))" \
+  --cert-dir="$dir/kubelet/pki" --hostname-override="$node" --node-ip="$addresses" \
   --node-labels="topology.kubernetes.io/region=$name,topology.kubernetes.io/zone=$name-${zones[number - 1]}"
 # The limit of tracked connections belongs to the machine and cannot be set from a namespace.
 keep_running kube-proxy "$programs/kube-proxy" --kubeconfig="$folder/proxy.kubeconfig" --hostname-override="$node" \
-  --cluster-cidr=10.244.0.0/16 --proxy-mode=iptables --conntrack-max-per-core=0 --conntrack-min=0
+  --cluster-cidr=$networks --proxy-mode=$mode --conntrack-max-per-core=0 --conntrack-min=0
 wait

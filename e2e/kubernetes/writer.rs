@@ -79,12 +79,12 @@ impl Writer {
         let service =
             until("the Service for clients", SOON, async || cluster.get(namespace(), "service", &name).await)
                 .await?;
-        let address = service["spec"]["clusterIP"].as_str().context("a Service without an address")?;
+        let address = crate::cluster::client_address(&service)?;
         let keys = Keys { cluster: cluster.name.clone(), value: Clock::unix_millis().to_string() };
         let (progress, shutdown) = (Progress::start(), Shutdown::new());
         let task = Task {
             node: cluster.network(),
-            service: (format!("https://{name}.{}.svc:2379", namespace()), format!("{address}:2379")),
+            service: (format!("https://{name}.{}.svc:2379", namespace()), address),
             tls: tls.clone(),
             keys: keys.clone(),
             progress: progress.clone(),

@@ -6,7 +6,7 @@ cd "$root"
 
 all=(unit-tests charts simulator histories gardener::current mutants dist
   gardener::{previous,clouds,autoscaling,contract,druid,adoption,way-back}::load
-  measure::{demo,operations,day2,bench-plan,bench-agent,bench-gateway,bench-stall,bench-backup}::load)
+  measure::{demo,operations,day2,bench-plan,bench-agent,bench-gateway,bench-peers,bench-stall,bench-backup}::load)
 if [[ $# -eq 0 ]]; then
   printf '%s\n' "${all[@]}"
   exit

@@ -12,7 +12,7 @@ packages=(gcc libc6-dev protobuf-compiler libprotobuf-dev)
 # Tests create networks with faults, clocks that jump, and programs that are killed at each step.
 network_packages=(iproute2 iptables util-linux faketime strace curl openssl python3 zstd age)
 # The nodes of e2e/kubernetes: a container runtime, and what kubelet and kube-proxy call.
-cluster_packages=(containerd runc containernetworking-plugins iproute2 iptables conntrack socat ethtool kmod util-linux openssl)
+cluster_packages=(containerd runc containernetworking-plugins iproute2 iptables nftables conntrack socat ethtool kmod util-linux openssl)
 # What the commands of docs/how-to call there; `script` of bsdutils gives them a terminal.
 cluster_packages+=(curl jq bsdutils)
 
@@ -47,7 +47,7 @@ missing_for_network() {
 
 missing_for_cluster() {
   local program
-  for program in containerd ctr runc ip iptables conntrack socat ethtool modprobe nsenter unshare flock openssl curl jq script; do
+  for program in containerd ctr runc ip iptables nft conntrack socat ethtool modprobe nsenter unshare flock openssl curl jq script; do
     have "$program" || echo "$program"
   done
   for program in ptp host-local portmap loopback; do

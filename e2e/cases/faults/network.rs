@@ -8,6 +8,7 @@ use quorate_core::timing::Timing;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::{ELECTION, TestFederation};
 use quorate_harness::net::Traffic;
+use quorate_harness::proxy;
 use quorate_harness::sites::{FOUR, QUIET, THREE, on_sites};
 use quorate_harness::wan::Quality;
 
@@ -21,6 +22,9 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("s41_one_link_blackholed", s41).gate(&[Minor::V3_6]),
         Case::new("s42_timers_for_long_links", s42),
         Case::new("s46_large_database_over_a_slow_link", s46).on(SNAPSHOTS),
+        Case::new("a_firewall_forgets_all_connections", forgotten).gate(&[Minor::V3_6]),
+        Case::new("the_first_member_compares_its_data_without_a_stored_list", unlisted),
+        Case::new("the_proxy_follows_the_member_list_without_an_agent", proxied).gate(&[Minor::V3_7]),
     ],
 );
 
@@ -278,5 +282,78 @@ fn s46(minor: Minor) -> Result<Outcome> {
             federation.term().await?
         );
         federation.end(&desired, 0..).await
+    })
+}
+
+/// Raft connects again by itself. Without the supervisor's limit the kernel would end its streams after 165 s.
+fn forgotten(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, |sites| async move {
+        let federation = TestFederation::three(sites).await?;
+        let etcds = federation.etcds();
+        federation.watch.from_now();
+        federation.net()?.forget()?;
+        let resumed = tokio::time::timeout(Duration::from_mins(1), federation.writes()).await;
+        resumed.context("no write for a minute")??;
+        ensure!(federation.net()?.dropped("east")? > 0, "nothing was dropped");
+        federation.settled(&THREE).await?;
+        ensure!(federation.etcds() == etcds, "an etcd was restarted");
+        federation.end_after_outage(&THREE, 0, ELECTION..).await
+    })
+}
+
+/// The first member was started with a list of one, and the volume of an earlier version has no other one.
+fn unlisted(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, |sites| async move {
+        let federation = TestFederation::three(sites).await?;
+        let volume = federation.volume("east")?;
+        federation.kill_site("east").await?;
+        std::fs::remove_file(volume.join("peers.json"))?;
+        let before = std::fs::read_to_string(volume.join("etcd.log"))?.len();
+        federation.start("east").await?;
+        federation.settled(&THREE).await?;
+        let log = std::fs::read_to_string(volume.join("etcd.log"))?.split_off(before);
+        ensure!(log.contains("initial corruption checking passed"), "no comparison was made");
+        ensure!(!log.contains("failed hash kv request"), "the other members were not asked");
+        federation.end(&THREE, 0..).await
+    })
+}
+
+/// The proxy leads to a member from when etcd lists it until it is removed, and to no other port of its machine.
+fn proxied(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, |sites| async move {
+        let federation = TestFederation::three(sites).await?;
+        let (etcd, client) = (federation.etcd_at("east").await?, federation.client("east").await?);
+        let west = federation.etcd_at("west").await?;
+        let west = west.flag("initial-advertise-peer-urls").context("no peer URL")?.replace("https://", "");
+        let other = format!("{}:2381", federation.net()?.address("west")?);
+        let connect = |target: &str| proxy::status(etcd.pid, &format!("CONNECT {target}"));
+        federation.kill_agents(&THREE).await?;
+        ensure!(connect(&west)? == 200, "{west} is not reached");
+        for target in [&west.replace(":2380", ":2379"), &format!("{west}/"), &format!("x@{west}"), &other] {
+            ensure!(connect(target)? == 403, "{target} is not refused");
+        }
+        ensure!(
+            proxy::status(etcd.pid, &format!("GET https://{west}/members"))? == 400,
+            "a GET is not refused"
+        );
+        let add = ["member", "add", "new", "--learner", "--peer-urls", &format!("https://{other}")];
+        // etcd refuses until all members have been connected for five seconds.
+        let adding = async {
+            loop {
+                match federation.ctl("east", &add).await {
+                    Ok(output) => break output,
+                    Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+                }
+            }
+        };
+        let added =
+            tokio::time::timeout(Duration::from_mins(1), adding).await.context("etcd adds no learner")?;
+        ensure!(connect(&other)? == 200, "the new member is not reached");
+        let id = added.split_whitespace().nth(1).context("no id")?;
+        federation.ctl("east", &["member", "remove", id]).await?;
+        federation.wait_for("a refusal", || Ok((connect(&other)? == 403).then_some(()))).await?;
+        client.put("after", "that").await?;
+        federation.start_all().await?;
+        federation.end(&THREE, 0..).await
     })
 }

@@ -679,6 +679,7 @@ metadata:
 spec:
   replicas: 3
   revisionHistoryLimit: 3
+  minReadySeconds: 30
   strategy:
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
   selector:

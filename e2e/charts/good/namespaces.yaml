@@ -2,6 +2,7 @@
 scope: Namespaces
 namespaces: [etcd, tenants]
 openshift: true
+assignedIds: true
 fullnameOverride: mesh
 cluster:
   name: east

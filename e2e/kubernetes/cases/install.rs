@@ -7,18 +7,17 @@ use futures::future::{FutureExt as _, LocalBoxFuture, try_join_all};
 use quorate_harness::page::{self, Runner};
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::case::{Case, Measured};
 use crate::cilium::Cilium;
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
+use crate::terminal::{INSTALL, Terminal, own};
 use crate::writes::Writes;
 use crate::{application, issuer};
 
 /// How long each step may take.
 const SOON: Duration = Duration::from_mins(5);
-const INSTALL: &str = "kubectl quorate mesh install --context east --context west --context north";
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
@@ -26,52 +25,6 @@ pub(crate) const CASES: &[Case] = &[
     Case::fresh("install::through_git_with_the_roots_of_an_own_authority", through_git),
     Case::shared("install::of_the_last_release_keeps_values_and_objects", upgraded).on_node_ports(),
 ];
-
-/// A terminal in which `mesh install` also gets the images and sizes of these clusters.
-struct Terminal<'a> {
-    east: &'a Cluster,
-    folder: TempDir,
-}
-
-impl<'a> Terminal<'a> {
-    async fn open(east: &'a Cluster) -> Result<Self> {
-        let (terminal, usual) = (Self { east, folder: tempfile::tempdir()? }, mesh::values(east, &[]));
-        east.prepare_shell(terminal.folder.path()).await?;
-        terminal.write(
-            "local.yaml",
-            &json!({"image": usual["image"], "members": usual["members"]}).to_string(),
-        )?;
-        Ok(terminal)
-    }
-
-    fn write(&self, file: &str, text: &str) -> Result<()> {
-        Ok(std::fs::write(self.folder.path().join(file), text)?)
-    }
-
-    async fn run(&self, line: &str) -> Result<String> {
-        let (line, clock) = (own(line).replace("mesh install", "mesh install -f local.yaml"), Clock::start());
-        let output = self.east.shell(self.folder.path(), &line).await;
-        eprintln!(
-            "{:.0?} $ {line}\n{}",
-            clock.elapsed(),
-            output.as_ref().map_or_else(|error| error.root_cause().to_string(), Clone::clone)
-        );
-        output
-    }
-
-    async fn refuses(&self, line: &str, words: &str) -> Result<()> {
-        let error = self.run(line).await.err().with_context(|| format!("not refused: {line}"))?;
-        ensure!(error.root_cause().to_string().contains(words), "{error:#}");
-        Ok(())
-    }
-}
-
-/// A text of the manual with the namespace of the case.
-fn own(text: &str) -> String {
-    ["-n etcd", "namespace: etcd"]
-        .iter()
-        .fold(text.to_owned(), |text, place| text.replace(place, &place.replace("etcd", namespace())))
-}
 
 async fn pods(cluster: &Cluster) -> Result<String> {
     cluster

@@ -21,7 +21,9 @@ mod maintenance;
 mod objects;
 mod past;
 mod platform;
+mod platforms;
 mod rights;
+mod rollout;
 mod tenants;
 mod users;
 
@@ -57,6 +59,8 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
         gitops::CASES,
         install::CASES,
         past::CASES,
+        platforms::CASES,
+        rollout::CASES,
     ];
     files.into_iter().flatten()
 }

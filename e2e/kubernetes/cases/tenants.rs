@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture, try_join_all};
 use quorate_harness::admission::KeyPairs;
 use quorate_harness::impostor::Port;
-use quorate_harness::net;
 use quorate_harness::page::{self, Runner};
+use quorate_harness::{net, proxy};
 use quorate_link::pki::Scope;
 use quorate_link::tls::provided::Provided;
 use serde_json::{Value, json};
@@ -167,6 +167,28 @@ async fn servers(cluster: &Cluster, namespace: &str, host: &str, pairs: &KeyPair
     Ok(count)
 }
 
+/// Any process in the pod of the other tenant's member can ask its proxy, which leads only to that tenant's members.
+async fn only_to_own_members(clusters: &[Cluster]) -> Result<()> {
+    let flag = format!("--initial-advertise-peer-urls=https://main-east-0.{}.svc:2380\0", other());
+    let is_etcd = |pid: &i32| {
+        std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&flag))
+    };
+    let mut pids =
+        std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let etcd = pids.find(is_etcd).context("the other tenant has no etcd")?;
+    let own = format!("main-west-0.{}.svc", other());
+    ensure!(proxy::status(etcd, &format!("CONNECT {own}:2380"))? == 200, "it does not lead to {own}");
+    let mut refused =
+        vec![format!("{own}:2379"), "kubernetes.default.svc:443".to_owned(), format!("{}:2379", host())];
+    refused
+        .extend(clusters.iter().map(|cluster| format!("{MAIN}-{}-0.{}.svc:2380", cluster.name, namespace())));
+    refused.extend(ports(clusters, &clusters[0]).await?.into_iter().map(|(_, port)| port.address));
+    for target in refused {
+        ensure!(proxy::status(etcd, &format!("CONNECT {target}"))? == 403, "it does not refuse {target}");
+    }
+    Ok(())
+}
+
 /// A spec with the uid, the names and the scope of the case's federation.
 async fn hostile_spec(east: &Cluster) -> Result<Value> {
     let uid = mesh::status(east, MAIN).await?["uid"].as_str().context("no uid")?.parse()?;
@@ -197,6 +219,7 @@ fn hostile(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
             .await?;
         users::apply(east, other, "signer", json!({"secret": {"layout": "Kamaji"}}), "RootsUnread").await?;
 
+        only_to_own_members(&clusters).await?;
         let own = admitted(&clusters, &key_pairs(&clusters, namespace()).await?).await?;
         ensure!(
             own.keys().eq(&["backup", "client", "peer", "relay", "remote member"]),

@@ -332,6 +332,7 @@ impl Federation {
             has_data: true,
             seen: others().map(seen).collect(),
             endpoints: vec![MemberEndpoint {
+                hosts: Vec::new(),
                 gateway: false,
                 slot: member.slot.clone(),
                 seq: 1,

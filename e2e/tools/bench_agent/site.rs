@@ -71,7 +71,7 @@ impl Peer {
         let setup = peers::Setup {
             site: SiteName::new(SITES[site])?,
             mesh: MESH.to_owned(),
-            peers: vec![(SiteName::new(SITES[0])?, agent(0).to_string())],
+            peers: vec![(SiteName::new(SITES[0])?, vec![agent(0).to_string()])],
             from: Vec::new(),
             boot: BootId(u128::try_from(site)? + u128::from(Clock::unix_millis())),
             tls: tls.clone(),
