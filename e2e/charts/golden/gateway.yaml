@@ -234,6 +234,7 @@ data:
     peers:
       - site: "north"
         endpoint: "192.0.2.3:8443"
+        alternatives: ["192.0.2.4:8443"]
     peerCIDRs: ["192.0.2.0/24"]
     logLevel: "info"
     kubernetes:
@@ -679,7 +680,7 @@ metadata:
 spec:
   replicas: 3
   revisionHistoryLimit: 3
-  minReadySeconds: 30
+  minReadySeconds: 90
   strategy:
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
   selector:
@@ -788,7 +789,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 928730ab81e02887695f0e74bbbe047dee090adfc0999aa3ac340f3cfc0474ce
+        checksum/config: 420a70fd78d6a2798fc047f5fce1738984d8f5cdd5b786bbd286eef9059dd6f8
       labels:
         helm.sh/chart: quorate-0.3.0
         app.kubernetes.io/name: quorate

@@ -86,6 +86,7 @@ data:
         address: "etcd.east.example.com"
         clients: Federation
       nodes: true
+      assignedIds: true
       trust: /etc/quorate-trust
       roots: /etc/quorate-roots
       networkPolicy: true
@@ -517,7 +518,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 433b2d2a8704bd72e1277c11099895099401df8a7fa10ffaa12d8b5b0c602de9
+        checksum/config: 0184a657f7b762df111681daad3e228f67976626c88181ea329c54a1c8d36dec
       labels:
         helm.sh/chart: quorate-0.3.0
         app.kubernetes.io/name: quorate
@@ -533,11 +534,8 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
-        fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        runAsGroup: 65532
         runAsNonRoot: true
-        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
