@@ -100,7 +100,7 @@ impl Health {
         })
     }
 
-    /// The first federation that lacks more voters than it did `before`, as a site that hears all others sees it.
+    /// The first federation that lacks more voters than it did `before`, as a site that reaches all others sees it.
     pub(super) fn weakened(&self, before: &Self, sites: &[Site]) -> Option<String> {
         before.0.iter().filter(|(site, _)| !self.is_missed(site, sites)).find_map(|(site, (_, earlier))| {
             let Some((_, all)) = self.0.get(site) else {
