@@ -107,6 +107,13 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 23m}
       - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="QuorateLeaderUnstable"}', value: 1}]}
+  - name: QuorateDegraded fires
+    input_series:
+      - *agent
+      - {series: 'quorate_degraded', values: 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m}
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="QuorateDegraded"}', value: 1}]}
   - name: QuorateBackupMissing fires
     input_series:
       - *agent

@@ -27,7 +27,7 @@ case ${1:-} in
     PATH="$tools:$PATH" cargo mutants --list --json --package quorate-core --file 'src/core/membership/*.rs' --file src/core/rotation.rs \
       --file 'src/core/intent/*.rs' --file 'src/core/executor/*.rs' --file src/core/ballot.rs --file src/core/identity.rs \
       --file src/core/recovery.rs --file src/core/restart.rs --file 'src/core/restart/*.rs' \
-      --file src/core/served.rs --file src/core/trust.rs >"$work/list.json"
+      --file src/core/served.rs --file src/core/trust.rs --file src/core/federation/witness.rs --file src/core/boots.rs >"$work/list.json"
     build quorate-mutants
     "$(target_dir)/debug/quorate-mutants" "$work/list.json" "$work" "${@:2}"
     ;;

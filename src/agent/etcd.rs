@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_core::controller::{DataHash, Target};
 use quorate_core::executor::{Call, CallResult};
-use quorate_core::federation::observed::{Alarm, MemberList, Sample, Status};
+use quorate_core::federation::observed::{Alarm, MemberEndpoint, MemberList, Sample, Status};
 use quorate_core::id::{ClusterId, FederationKey, MemberId, PeerUrl, Revision, SiteName, Slot, Term};
 use quorate_core::users;
 use quorate_link::clock::Clock;
@@ -21,7 +21,7 @@ use quorate_link::etcd::sampler::{self, STATUS_TIMEOUT};
 use quorate_link::etcd::{EtcdClient, Sampler};
 use quorate_link::pki::{ExternalPeers, Leaf, Pair, Root, Scope, SitePki};
 use quorate_link::tls::{EtcdTls, ExternalTls};
-use quorate_link::transport::way::Permits;
+use quorate_link::transport::way::{Permits, Way};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex as Turn, OwnedSemaphorePermit, Semaphore};
 
@@ -457,6 +457,44 @@ impl EtcdPorts {
                 None
             }
         }
+    }
+
+    /// Opens a new connection to a member's peer port, and closes it.
+    pub async fn connect(&self, target: &Target) -> Option<()> {
+        self.peer_port(target)?.connect().await.ok().map(drop)
+    }
+
+    /// Asks a leader at another site to hand over, on the way of the local applications.
+    pub async fn take_over(
+        &self,
+        leader: &Target,
+        published: &[MemberEndpoint],
+        to: MemberId,
+    ) -> Option<CallResult> {
+        let (_, url) = self.endpoints().into_iter().find(|(id, _)| *id == leader.member)?;
+        let is_leader = |one: &&MemberEndpoint| {
+            leader.peer_url.host().split('.').next() == Some(&one.slot.name(&self.federation.name))
+        };
+        let published = published
+            .iter()
+            .filter(is_leader)
+            .flat_map(|one| &one.clients)
+            .map(ToString::to_string)
+            .collect();
+        let way = Way { published, ..self.remote.routing.way(&leader.peer_url) };
+        let moved = async {
+            let stream = way.connect(url.trim_start_matches("https://"), way.permits.as_ref()).await?;
+            let tls = EtcdTls::load(
+                self.pki.trust().client_path(leader.site.as_str()),
+                self.pki.etcd_client_pair(),
+            )?;
+            let client = EtcdClient::connect_at(&url, Some(&stream.peer_addr()?.to_string()), &tls).await?;
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(client.move_leader(to.0).await?)
+        };
+        Some(moved.await.map_or_else(
+            |error| CallResult::Refused(format!("{url}: {}", crate::chain(&*error))),
+            |()| CallResult::Done,
+        ))
     }
 
     /// The hash of any member's data at a revision, from its peer port.

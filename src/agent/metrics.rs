@@ -43,6 +43,12 @@ struct Alarm {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Warning {
+    federation: String,
+    reason: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Peer {
     peer: String,
 }
@@ -55,7 +61,7 @@ struct Certificate {
 /// The name of a gauge of each federation, its unit, its meaning, and its value.
 type Derived = (&'static str, Option<Unit>, &'static str, fn(&Status) -> i64);
 
-const GAUGES: [Derived; 14] = [
+const GAUGES: [Derived; 15] = [
     ("voters", None, "Voters of a federation", |s| whole(s.arithmetic.voters)),
     ("voters_alive", None, "Alive voters of a federation", |s| whole(s.arithmetic.alive)),
     ("margin", None, "Alive voters minus quorum; negative means quorum lost", |s| s.arithmetic.margin),
@@ -91,6 +97,9 @@ const GAUGES: [Derived; 14] = [
         let due = s.due().iter().filter(|work| !work.waits_for.as_ref().is_some_and(closed));
         whole(due.map(|work| work.of.saturating_sub(work.done)).sum::<usize>())
     }),
+    ("member_restarts", None, "Exits of the present members that were not planned", |s| {
+        s.members.iter().filter_map(|m| m.restarts.as_ref()).map(|restarts| i64::from(restarts.count)).sum()
+    }),
     ("hibernated", None, "Whether the members of this site are stopped for a hibernation", |s| {
         s.hibernated.is_some().into()
     }),
@@ -117,6 +126,7 @@ pub struct Metrics {
     /// One for each of [`GAUGES`].
     gauges: Vec<Family<Named, Gauge>>,
     alarms: Family<Alarm, Gauge>,
+    degraded: Family<Warning, Gauge>,
     leader_changes: Family<Named, Counter>,
     /// The leader that was seen last.
     leaders: Mutex<HashMap<Named, String>>,
@@ -153,6 +163,8 @@ impl Default for Metrics {
         });
         let alarms =
             add!("alarm", "Whether an alarm of etcd, NOSPACE or CORRUPT, is active", Family::default());
+        let degraded =
+            add!("degraded", "1 for the reason of each present warning of a federation", Family::default());
         let leader_changes =
             add!("leader_changes", "Changes of the raft leader, as seen here", Family::default());
         let restarts = add!("supervisor_restarts", "Restarts of supervisors", Counter::default());
@@ -189,6 +201,7 @@ impl Default for Metrics {
             events,
             gauges: gauges.into(),
             alarms,
+            degraded,
             leader_changes,
             leaders: Mutex::default(),
             peer_age,
@@ -257,6 +270,7 @@ impl Metrics {
                 .get_or_create(&Alarm { federation: named.federation.clone(), alarm })
                 .set(active.into());
         }
+        self.warn(&named, |reason| status.warnings.iter().any(|warning| warning.reason == reason));
         let changed = status.leader.as_ref().is_some_and(|now| {
             self.leaders.lock().insert(named.clone(), now.clone()).is_some_and(|before| before != *now)
         });
@@ -272,8 +286,21 @@ impl Metrics {
         for alarm in ALARMS {
             self.alarms.remove(&Alarm { federation: named.federation.clone(), alarm });
         }
+        self.warn(&named, |_| false);
         self.leader_changes.remove(&named);
         self.leaders.lock().remove(&named);
+    }
+
+    /// Only present warnings have a series: a thousand federations would have eight thousand.
+    fn warn(&self, named: &Named, is_present: impl Fn(&str) -> bool) {
+        for reason in quorate_core::warning::REASONS.map(Code::name) {
+            let labels = Warning { federation: named.federation.clone(), reason };
+            if is_present(reason) {
+                self.degraded.get_or_create(&labels).set(1);
+            } else {
+                self.degraded.remove(&labels);
+            }
+        }
     }
 
     /// All metrics in the Prometheus text format.

@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use quorate_api::config::{Cidr, Peer, SiteConfig};
 use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::id::BootId;
+use quorate_core::reason::{Code, Reason};
 use quorate_link::clock::{self, Clock};
 use quorate_link::identity::Identity;
 use quorate_link::pki::{self, SitePki};
@@ -165,6 +166,10 @@ pub async fn run(options: Options, platform: Box<dyn Platform>, shutdown: Shutdo
         shutdown: shutdown.clone(),
     }
     .start();
+    tokio::select! {
+        () = be_accepted(&mesh, &registry) => {}
+        () = shutdown.signalled() => return Ok(()),
+    }
     // Records first: a member without a manifest still belongs to this site.
     futures::stream::iter(recorded)
         .for_each_concurrent(OPENED_AT_ONCE, async |key| drop(registry.federation(&key).await))
@@ -184,6 +189,20 @@ pub async fn run(options: Options, platform: Box<dyn Platform>, shutdown: Shutdo
         tracing::debug!(%error, "the socket is already removed");
     }
     Ok(())
+}
+
+/// Waits while the peers accept another agent of this site: then this is a copy, and must start no member.
+async fn be_accepted(mesh: &Mesh, registry: &Registry) {
+    let report = |peer: &_| {
+        let detail = format!("{peer} accepts the other one, so this one starts nothing");
+        let reason = Reason::new(Code::DuplicateAgent).site(&registry.config().site).detail(detail);
+        if registry.problems().is_empty() {
+            tracing::error!(remedy = reason.code.remedy(), "{reason}");
+            registry.set_problems(vec![format!("its records and manifests: {reason}")]);
+        }
+    };
+    mesh.accepted(report).await;
+    registry.set_problems(Vec::new());
 }
 
 /// Keeps copies of backups for the active agent of this site, until `shutdown` is signalled. Accepts no other peer.

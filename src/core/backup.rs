@@ -8,6 +8,7 @@
 pub mod earlier;
 pub mod history;
 mod job;
+pub mod maker;
 mod saver;
 mod schedule;
 mod sets;
@@ -25,6 +26,6 @@ pub use schedule::Schedule;
 pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets, fingerprint};
 pub use state::BackupState;
 pub use status::{
-    age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports, restores, status,
-    wanted,
+    ON_ITS_WAY, age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports, restores,
+    status, wanted,
 };

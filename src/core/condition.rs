@@ -5,18 +5,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::federation::change::Change::AddLearner;
 use crate::federation::member::{IncarnationState, Process};
-use crate::federation::observed::{LocalMember, SiteObservation};
+use crate::federation::observed::LocalMember;
 pub use crate::federation::status::{
-    ArithmeticStatus, BackupStatus, HibernatedStatus, MaintenanceStatus, MemberStatus, PlanLine, SiteStatus,
-    TimingStatus, WorkStatus,
+    ArithmeticStatus, BackupStatus, HibernatedStatus, LeadershipStatus, MaintenanceStatus, MemberStatus,
+    PlanLine, SiteStatus, TimingStatus, Warning, WorkStatus,
 };
-use crate::federation::view::{Desired, Liveness, View};
+use crate::federation::view::{Desired, Liveness, SiteView, View};
+use crate::federation::witness;
 use crate::id::{Digest, Epoch, Generation, MemberId, SiteName, Slot, Uid};
 use crate::isolation::IsolationStatus;
 use crate::membership::plan::{self, Planned};
-use crate::membership::quorum::{arithmetic, at_risk, crowded};
-use crate::membership::safety;
+use crate::membership::quorum::{Arithmetic, arithmetic, crowded};
 use crate::membership::step::{Decision, Step, StepKind};
+use crate::membership::{links, safety};
 use crate::reason::{Code, Reason, Rule};
 use crate::remedy::Remedy;
 use crate::restart::{token, upgrade};
@@ -41,9 +42,10 @@ pub enum ConditionType {
     DivergentData,
     EpochConflict,
     SlowFailover,
-    /// This one and the next are only in objects of Kubernetes ([`crate::convergence`]).
+    /// This one and the next two are only in objects of Kubernetes ([`crate::convergence`], [`crate::warning`]).
     Reconciling,
     Stalled,
+    Degraded,
 }
 
 impl ConditionType {
@@ -66,7 +68,8 @@ impl ConditionType {
             | Self::EpochConflict
             | Self::SlowFailover
             | Self::Reconciling
-            | Self::Stalled => ConditionStatus::False,
+            | Self::Stalled
+            | Self::Degraded => ConditionStatus::False,
         }
     }
 }
@@ -162,6 +165,13 @@ pub struct Status {
     /// The id of the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
+    /// Why that member leads, and the last changes of the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leadership: Option<Box<LeadershipStatus>>,
+    /// What works badly, or is about to fail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub warnings: Vec<Warning>,
     /// The site whose agent currently changes the membership: the one beside the raft leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub executor: Option<String>,
@@ -199,7 +209,7 @@ pub struct Status {
     /// Backups.
     #[schemars(with = "Option<BackupStatus>")]
     pub backup: BackupStatus,
-    /// Client endpoints of the voters; those that will be removed come last.
+    /// Client endpoints of the voters; slow ones, and those that will be removed, come last.
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub endpoints: Vec<String>,
     /// Whether the members admit only certificates of this federation. Absent while none runs.
@@ -241,22 +251,32 @@ fn from_reason(kind: ConditionType, status: bool, reason: &Reason) -> Condition 
     condition(kind, status, reason.code.name(), reason.to_string())
 }
 
-/// The endpoints for clients. Learners accept no writes and are left out. A member that will be removed comes last, so that
+/// The endpoints for clients. Learners accept no writes and are left out. A member that is slow or will be removed comes last, so that
 /// clients use others while it still serves. `reported` are the client URLs as a member lists them.
 pub fn endpoints(view: &View, desired: &Desired, reported: &[(MemberId, String)]) -> Vec<String> {
     let voter = |id: MemberId| view.member(id).is_some_and(|m| !m.learner);
-    let leaves = |id: MemberId| safety::leaving(view, desired).any(|m| m.id == id);
+    let leaves = |id: MemberId| view.slow.contains(&id) || safety::leaving(view, desired).any(|m| m.id == id);
     let mut all: Vec<(bool, &String)> =
         reported.iter().filter(|(id, _)| voter(*id)).map(|(id, url)| (leaves(*id), url)).collect();
     all.sort();
     all.into_iter().map(|(_, url)| url.clone()).collect()
 }
 
+/// The arithmetic for users: a read proves that a majority is alive, whichever agents are missing.
+fn proven(view: &View) -> Arithmetic {
+    let now = arithmetic(view);
+    if view.has_quorum() {
+        Arithmetic { alive: now.alive.max(now.quorum).min(now.voters), ..now }
+    } else {
+        now
+    }
+}
+
 /// Quorum and fault tolerance for the status.
 pub fn arithmetic_status(view: &View) -> ArithmeticStatus {
-    let now = arithmetic(view);
+    let now = proven(view);
     let safe = |zones: bool| {
-        let risky = at_risk(view, zones);
+        let risky = links::at_risk(view, zones);
         // A site whose voters are all missing is lost already.
         let mut names: Vec<String> = view
             .voters()
@@ -274,7 +294,7 @@ pub fn arithmetic_status(view: &View) -> ArithmeticStatus {
         alive: now.alive,
         quorum: now.quorum,
         margin: now.margin(),
-        can_lose_members: usize::try_from(now.margin()).unwrap_or(0),
+        can_lose_members: links::spare_members(view),
         can_lose_zones: safe(true),
         can_lose_clusters: safe(false),
     }
@@ -288,8 +308,7 @@ pub fn conditions(
     data_lost: Option<&Reason>,
 ) -> Vec<Condition> {
     use ConditionType as T;
-    let now = arithmetic(view);
-    let quorate = view.leader.is_some() && now.margin() >= 0;
+    let (now, quorate) = (proven(view), view.has_quorum());
     let mut all = vec![
         if quorate {
             condition(T::Quorate, true, "Quorate", now.to_string())
@@ -398,8 +417,9 @@ fn members_ready(view: &View, desired: &Desired) -> Condition {
             Liveness::DeadAttested | Liveness::DeadDeclared => {
                 Reason::new(Code::MemberLost).member(m.id).maybe_site(m.site())
             }
-            Liveness::Unknown(Code::QuorumLost) => {
-                safety::i11_quorum_lost_hands_off(view).err().unwrap_or_else(|| plan::missing(view, m))
+            Liveness::Unknown(code) if code == Code::QuorumLost || view.leader == Some(m.id) => {
+                let lost = safety::i11_quorum_lost_hands_off(view).err();
+                lost.map_or_else(|| plan::missing(view, m), |lost| witness::unmanaged(view).unwrap_or(lost))
             }
             Liveness::Alive | Liveness::Unknown(_) => plan::missing(view, m),
         };
@@ -460,33 +480,11 @@ fn deletion_waits(view: &View) -> Option<Reason> {
     Some(Reason::new(Code::DeletionWaits).site(&site.name))
 }
 
-/// A reaches B, B reaches C, A does not reach C. Only recent reports of reachable sites count, so that neither an
-/// unreachable site nor a dead member is taken for a broken link; `None` if there is no such pair.
-fn non_transitive(view: &View) -> Option<(&SiteName, &SiteName)> {
-    let rows = || view.sites.iter().filter(|site| site.reachable()).filter_map(|s| s.observation.as_deref());
-    let fresh = |o: &SiteObservation, id: MemberId| o.link(id).filter(|link| !link.stale).cloned();
-    // All sites lose a member that dies, but not at the same moment: one missed probe is enough to report nothing.
-    let good =
-        |o: &SiteObservation, id: MemberId| fresh(o, id).is_some_and(|link| link.up() && link.misses == 0);
-    rows().find_map(|from| {
-        let cut = view.members.iter().find(|m| {
-            let seen_by = |other: &SiteObservation| {
-                other.site != from.site && m.site() != Some(&other.site) && good(other, m.id)
-            };
-            let down = fresh(from, m.id).is_some_and(|link| !link.up());
-            m.site() != Some(&from.site) && down && rows().any(seen_by)
-        });
-        Some((&from.site, cut?.site()?))
-    })
-}
-
 fn peers_reachable(view: &View) -> Condition {
     use ConditionType::PeersReachable;
-    if let Some((from, to)) = non_transitive(view) {
-        let mut condition =
-            from_reason(PeersReachable, false, &Reason::new(Code::NonTransitivePartition).site(from));
-        condition.message = format!("{} (not {to})", condition.message);
-        return condition;
+    let cut = |site: &SiteView| view.members.iter().find_map(|m| links::partition(view, &site.name, m));
+    if let Some(reason) = view.sites.iter().find_map(cut) {
+        return from_reason(PeersReachable, false, &reason);
     }
     match view.sites.iter().find(|site| !site.reachable()) {
         Some(site) => {
@@ -514,16 +512,16 @@ fn progressing(decision: &Decision) -> Condition {
 
 fn at_risk_condition(view: &View) -> Condition {
     use ConditionType::QuorumAtRisk;
-    let risky = at_risk(view, false);
+    let risky = links::at_risk(view, false);
     let now = arithmetic(view);
     let crowded = crowded(view).map(|(site, node, alive)| {
         Reason::new(Code::VotersOnOneNode).site(site).detail(node).numbers(alive as u64, now.voters as u64)
     });
     match risky.first() {
         // A single voter is at risk by design; the layout shows that already.
-        Some((domain, alive)) if now.voters > 1 => {
+        Some((domain, left)) if now.voters > 1 => {
             let reason = Reason::new(Code::QuorumAtRisk).site(&domain.site);
-            let reason = reason.numbers((now.alive - alive) as u64, now.quorum as u64);
+            let reason = reason.numbers(*left as u64, now.quorum as u64);
             let sites: Vec<String> = risky.iter().map(|(d, _)| d.to_string()).collect();
             let mut condition = from_reason(QuorumAtRisk, true, &reason);
             condition.message = format!("{} (sites at risk: {})", condition.message, sites.join(", "));
@@ -653,7 +651,10 @@ mod tests {
         // East does not reach west, and north reaches both.
         let (reason, message) = reported(&view(&[("east", 2, 3)]));
         assert_eq!(reason, "NonTransitivePartition");
-        assert_eq!(message, "NonTransitivePartition: site east reaches some sites but not others (not west)");
+        assert_eq!(
+            message,
+            "NonTransitivePartition: site east does not reach member 2 at site west, which another site reaches"
+        );
         // A miss or two are none.
         assert_eq!(reported(&view(&[("east", 2, 2)])).0, "AllHeard");
         // No agent reaches it: it is down, not cut off. The others notice a moment later.

@@ -207,6 +207,14 @@ const fn is_fault(code: Code) -> bool {
             | Code::PeerDNSUnresolved
             | Code::PeerUnreachable
             | Code::LearnerUnreachable
+            | Code::NonTransitivePartition
+            | Code::LinkUnreliable
+            | Code::ExecutorUnavailable
+            | Code::NotAcknowledged
+            | Code::EtcdRefused
+            | Code::OutcomeUnknown
+            | Code::StepTooSlow
+            | Code::FenceFailed
             | Code::SiteUntrusted
             | Code::NoPeer
             | Code::NoRecord

@@ -81,6 +81,9 @@ pub struct Disk {
     pub total: u64,
     /// Available to the user of the command.
     pub free: u64,
+    /// How many more files it can have; none if it does not count them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub free_inodes: Option<u64>,
 }
 
 /// An etcd binary.
@@ -125,6 +128,43 @@ pub struct PeerPort {
     /// Why the probe failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// How far it came.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<PortFault>,
+}
+
+/// The failures of a probe that are repaired in different ways.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PortFault {
+    /// The name has no address that may be used.
+    Name,
+    /// The connection is refused.
+    Refused,
+    /// No packet comes back.
+    Silent,
+    /// A connection is opened, and then nothing comes back.
+    Stalls,
+    /// One side does not accept the certificate of the other.
+    Certificate,
+}
+
+impl PortFault {
+    const fn remedy(self) -> &'static str {
+        match self {
+            Self::Name => "make the name resolve here, to an address within peerCIDRs",
+            Self::Refused => {
+                "the machine answers, but nothing listens: start that member, or correct the address"
+            }
+            Self::Silent => {
+                "check that the machine runs, the route to it, and firewalls that drop packets for the peer port"
+            }
+            Self::Stalls => {
+                "if that member answers at its own site, large packets are lost: lower the MTU, or let ICMP pass; otherwise restart it"
+            }
+            Self::Certificate => "check the clocks, and that both sites trust each other's present roots",
+        }
+    }
 }
 
 /// The input of [`examine`].
@@ -153,6 +193,9 @@ const FSYNC_BAD_US: u64 = 100_000;
 const DISK_LOW: u64 = 4 * 1024 * 1024 * 1024;
 /// etcd stops writing permanently when its log cannot grow.
 const DISK_FULL: u64 = 128 * 1024 * 1024;
+
+/// A day of incremental backups needs about so many files.
+pub const INODES_LOW: u64 = 500;
 
 /// Returns all findings, the most severe first.
 pub fn examine(facts: &Facts) -> Vec<Finding> {
@@ -185,6 +228,9 @@ pub fn examine(facts: &Facts) -> Vec<Finding> {
     found.extend(peer_ports(&facts.host));
     for federation in &facts.federations {
         found.extend(conditions(&federation.status));
+        let Status { namespace, name, warnings, .. } = &federation.status;
+        let place = format!("{namespace}/{name}");
+        found.extend(warnings.iter().map(|one| warning("federation", &place, &one.message, &one.remedy)));
         found.extend(digests(federation));
         if let Some(view) = &federation.view {
             found.extend(links(&federation.status, view));
@@ -258,14 +304,21 @@ fn presented(agent: &SiteReport, now: u64) -> Vec<Finding> {
 fn disk(host: &Host) -> Vec<Finding> {
     let place = host.state_dir.display().to_string();
     let mut found = Vec::new();
-    if let Some(why) = &host.unwritable {
-        let remedy = "make the folder writable for the user of the agent";
+    let inodes = host.disk.and_then(|disk| disk.free_inodes).filter(|free| *free < INODES_LOW);
+    if let Some(free) = inodes {
+        let severity = if free == 0 { Severity::Error } else { Severity::Warning };
+        let remedy = "delete files on that disk, however small; `du --inodes` finds them";
+        found.push(finding(severity, "disk", &place, &format!("{free} inodes are free"), remedy));
+    }
+    let is_full = inodes == Some(0) || !host.in_pod && host.disk.is_some_and(|disk| disk.free < DISK_FULL);
+    if let Some(why) = host.unwritable.as_ref().filter(|_| !is_full) {
+        let remedy = "make the folder writable for the user of the agent: check its mount, owner and mode";
         found.push(error("disk", &place, &format!("it cannot be written: {why}"), remedy));
     }
     if host.in_pod {
         return found;
     }
-    if let Some(Disk { total, free }) = host.disk {
+    if let Some(Disk { total, free, .. }) = host.disk {
         let mib = free / 1024 / 1024;
         let message = format!("{mib} MiB of {} MiB are free", total / 1024 / 1024);
         let remedy = "make room; etcd stops when its log cannot grow";
@@ -341,6 +394,7 @@ fn peer_ports(host: &Host) -> Vec<Finding> {
     let failed = host.peer_ports.iter().filter_map(|port| {
         let problem = port.problem.as_ref()?;
         let remedy = "check that the name resolves here, the peer port in firewalls on the way, and that the member runs";
+        let remedy = port.fault.map_or(remedy, PortFault::remedy);
         Some(error("peer ports", &format!("{} (site {})", port.url, port.site), problem, remedy))
     });
     failed.collect()
@@ -362,11 +416,14 @@ fn conditions(status: &Status) -> Vec<Finding> {
             T::BackupReady if matches!(reason.as_str(), "BackupFailed" | "BackupTooOld" | "BackupDamaged" | "BackupUnverified" | "BackupKeyMissing") => {
                 (ConditionStatus::False, Severity::Warning)
             }
+            T::BackupReady if reason == Code::BackupNotCopied.name() && !message.ends_with(crate::backup::ON_ITS_WAY) => {
+                (ConditionStatus::False, Severity::Warning)
+            }
             T::BackupReady
             // Checked in more detail below.
             | T::SpecAgreed | T::PeersReachable | T::AllMembersUpdated
             // Derived from the others.
-            | T::Reconciling | T::Stalled
+            | T::Reconciling | T::Stalled | T::Degraded
             | T::Ready | T::Progressing => return None,
         };
         (*status == bad).then(|| {

@@ -11,12 +11,13 @@
 //! | [`identity`], [`node`], [`joiner`] | whether etcd may start on a data directory, and what a site does for its members |
 //! | [`backup`] | when a backup is due, and what the existing ones prove |
 //! | [`rotation`], [`trust`], [`isolation`], [`users`] | which CA roots and users an etcd accepts |
-//! | [`deletion`], [`lease`] | when members are stopped, and which replica of an agent is active |
-//! | [`condition`], [`convergence`], [`reason`], [`remedy`] | what the status reports |
+//! | [`deletion`], [`lease`], [`boots`] | when members are stopped, and which agent of a site is active |
+//! | [`condition`], [`convergence`], [`warning`], [`reason`], [`remedy`] | what the status reports |
 
 pub mod adopt;
 pub mod backup;
 pub mod ballot;
+pub mod boots;
 pub mod compaction;
 pub mod comparison;
 pub mod condition;
@@ -31,6 +32,7 @@ pub mod identity;
 pub mod intent;
 pub mod isolation;
 pub mod joiner;
+pub mod lasting;
 pub mod lease;
 pub mod membership;
 pub mod node;
@@ -46,3 +48,4 @@ pub mod served;
 pub mod timing;
 pub mod trust;
 pub mod users;
+pub mod warning;

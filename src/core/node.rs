@@ -476,6 +476,7 @@ mod tests {
             blocked: None,
             asks: false,
             granted: None,
+            health: None,
         }
     }
     fn list(ids: &[(u64, &str, bool)]) -> MemberList {

@@ -4,6 +4,7 @@
 //! The sentence is rendered on output.
 
 mod help;
+mod rule;
 
 use std::fmt;
 
@@ -12,100 +13,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::id::{MemberId, SiteName};
-
-/// An invariant of docs/design/rules.md.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names are the rule numbers; `title` says what they mean")]
-pub enum Rule {
-    I1,
-    I2,
-    I3,
-    I4,
-    I5,
-    I6,
-    I7,
-    I8,
-    I9,
-    I10,
-    I11,
-    I12,
-    I13,
-    I14,
-    I15,
-    I16,
-    I17,
-    I18,
-    I19,
-    I20,
-    I21,
-    I22,
-}
-
-impl Rule {
-    /// Every rule, in order.
-    pub const ALL: [Self; 22] = [
-        Self::I1,
-        Self::I2,
-        Self::I3,
-        Self::I4,
-        Self::I5,
-        Self::I6,
-        Self::I7,
-        Self::I8,
-        Self::I9,
-        Self::I10,
-        Self::I11,
-        Self::I12,
-        Self::I13,
-        Self::I14,
-        Self::I15,
-        Self::I16,
-        Self::I17,
-        Self::I18,
-        Self::I19,
-        Self::I20,
-        Self::I21,
-        Self::I22,
-    ];
-
-    /// The rule in a few words.
-    pub const fn title(self) -> &'static str {
-        match self {
-            Self::I1 => "one membership change at a time",
-            Self::I2 => "the new quorum must be alive before the change",
-            Self::I3 => "no healthy voter is removed while another one is missing",
-            Self::I4 => "the loss of one site or zone must not stop writes",
-            Self::I5 => "etcd starts only on the data directory that belongs to it",
-            Self::I6 => "a member id is never used twice",
-            Self::I7 => "one cluster per federation and epoch",
-            Self::I8 => {
-                "only the agent beside the raft leader changes membership, with the others' acknowledgement"
-            }
-            Self::I9 => "a learner is promoted only if it is alive, caught up and equal",
-            Self::I10 => "leadership moves away before a member is removed or restarted",
-            Self::I11 => "no automatic membership change without quorum",
-            Self::I12 => "an even number of voters is only a short intermediate state",
-            Self::I13 => "membership changes only on a stable cluster",
-            Self::I14 => "a lost answer means unknown, and only the same step may follow",
-            Self::I15 => "a step is complete only when every alive voter has applied it",
-            Self::I16 => "a peer URL changes only for a voter, one at a time, after a successful probe",
-            Self::I17 => "a recent verified backup before a voter is removed",
-            Self::I18 => "an agent never accepts a lower number than it has seen",
-            Self::I19 => "backups belong to one history, and count only while their files are whole",
-            Self::I20 => "no empty etcd starts beside the backups of an earlier one",
-            Self::I21 => "trouble ends by waiting, or by the remedy that the status names",
-            Self::I22 => {
-                "a federation accepts no certificate, name, uid, backup or credential of another one"
-            }
-        }
-    }
-}
-
-impl fmt::Display for Rule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
+pub use rule::Rule;
 
 macro_rules! codes {
     ($($(#[doc = $doc:literal])+ $name:ident, $rule:expr, $text:literal, $remedy:literal;)+) => {
@@ -218,9 +126,9 @@ codes! {
     /// This agent's member is not the raft leader, so another agent executes.
     NotExecutor, Some(Rule::I8), "site {site} executes: member {member} is raft leader",
         "none needed";
-    /// There is no raft leader, or the leader's agent does not answer.
+    /// The agent beside the raft leader does not answer. etcd accepts writes, but its members cannot be changed.
     ExecutorUnavailable, Some(Rule::I8), "the agent beside raft leader {member} at site {site} does not answer",
-        "restart that agent; leadership moves to another member automatically after a while";
+        "start that agent, or repair its links; another site makes the backups meanwhile, and takes over the leadership after a minute";
     /// Too few agents acknowledged the intent.
     NotAcknowledged, Some(Rule::I8), "{have} voters' agents acknowledged, {need} are needed; missing: {site}",
         "restore the connection between the agents";
@@ -426,8 +334,8 @@ codes! {
     DivergentData, None, "data of member {member} at site {site} differ from the others at one revision",
         "a newly promoted member is removed; move the directory of any other one away as runbooks/divergent-data says";
     /// Some agents cannot reach each other although both reach a third one.
-    NonTransitivePartition, None, "site {site} reaches some sites but not others",
-        "check the links of that site";
+    NonTransitivePartition, None, "site {site} does not reach member {member} at site {place}, which another site reaches",
+        "repair the link between these two sites; meanwhile leadership moves to a voter that reaches both";
     /// The loss of one site or zone would stop writes.
     QuorumAtRisk, None, "the loss of site {site} would stop writes ({have} of {need} voters would remain)",
         "bring missing members back, or add a third site";
@@ -632,6 +540,27 @@ codes! {
     /// A member answers, but does not apply what the leader has committed. It does not count as alive.
     MemberStalled, Some(Rule::I21), "member {member} at site {site} does not keep up with the leader",
         "check its disk and its link to the leader; if they cannot be repaired, list its id in spec.clusters[].lostMembers";
+    /// A sync of etcd's log takes more than 50 ms, and five times as long as at another voter.
+    MemberSlow, Some(Rule::I27), "the disk of member {member} at site {site} is slow: a sync takes {have} ms, and {need} ms at another voter",
+        "find out what else uses that disk, or give etcd a faster one";
+    /// An etcd runs, but has served no linearizable read for ten election timeouts, and neither its log nor its data advance.
+    MemberStuck, Some(Rule::I28), "member {member} at site {site} runs, but serves no reads and makes no progress",
+        "if quorate does not restart it within a minute, end its etcd process or delete its pod, which loses no data; then check its disk and etcd.log";
+    /// Members have ended three times or more within an hour, without a plan.
+    EtcdRestarts, None, "etcd has ended {have} times or more within an hour, last at site {site}: {place}",
+        "remove that cause; after a kill by signal 9 give etcd more memory";
+    /// A link between two sites works, but not always or not for everything.
+    LinkUnreliable, None, "the link from site {site} to member {member} is unreliable: {place}",
+        "for lost or late probes check the network and the load of both machines; for new connections check firewalls, connection tracking and certificates";
+    /// An etcd has nearly used up something that its host limits.
+    HostLimit, None, "member {member} at site {site} is near a limit of its host: {place}",
+        "raise that limit, or free what it counts";
+    /// Two agents run with the certificate of one site, as on a copy of a machine. The later one is refused.
+    DuplicateAgent, None, "two agents run as site {site}: {place}",
+        "switch the copy off, or cut it off from the other sites";
+    /// Backups are made, but in a way that costs much more than it should.
+    BackupCostly, None, "the backups of site {site} are costly: {place}",
+        "for a store, use one with conditional writes and permit deletions; for full snapshots, compact etcd less often than spec.backup.changesIntervalSeconds";
     /// A member has lost its data, or the operator has declared it lost.
     MemberLost, Some(Rule::I5), "member {member} at site {site} is lost",
         "none needed: it is replaced, and the condition Progressing names what that waits for";

@@ -61,9 +61,7 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     // An etcd that lacks the state of its own backups has lost writes already, however well it runs.
     let diverged =
         reachable().any(|(_, received)| received.observation.backup.as_ref().is_some_and(Copies::diverged));
-    if let Some((site, _)) =
-        reachable().find(|(_, received)| received.observation.leader.is_some() && !diverged)
-    {
+    if let Some((site, _)) = reachable().find(|(_, received)| received.observation.serves() && !diverged) {
         return match restore.revision {
             None => Err(Reason::new(Code::StillQuorate).site(site)),
             // Sites that do not vote may have a majority of the members.
@@ -128,8 +126,7 @@ pub fn conflict(view: &View) -> Option<Reason> {
         let record = &site.observation.as_ref()?.record;
         Some((record.uid?, record.epoch, record.seeded?.cluster))
     };
-    let serves =
-        |site: &SiteView| site.observation.as_ref().is_some_and(|observation| observation.leader.is_some());
+    let serves = |site: &SiteView| site.observation.as_deref().is_some_and(SiteObservation::serves);
     let me = view.site(&view.me)?;
     let (uid, epoch, cluster) = bootstrapped(me)?;
     let other = view.sites.iter().filter(|site| site.reachable()).find(|site| {
@@ -156,7 +153,7 @@ fn begun(s: Situation<'_>, restore: &RestoreSpec) -> Option<Joining> {
 }
 
 /// The number of a site's voters that still have their data.
-fn survivors(observation: &SiteObservation) -> usize {
+pub(crate) fn survivors(observation: &SiteObservation) -> usize {
     let votes = |member: &&LocalMember| match member.state {
         IncarnationState::Voter => true,
         IncarnationState::Started => member.status.as_ref().is_some_and(|status| !status.learner),

@@ -180,6 +180,14 @@ impl Case<'_> {
             .collect()
     }
 
+    /// Whether agents answer for a majority of voters that have their data: then a start or a restart helps (rule I28).
+    fn majority_survives(&self) -> bool {
+        let Status { members, sites, arithmetic, .. } = self.status;
+        let answers = |name: &str| sites.iter().any(|site| site.reachable && site.name == name);
+        let whole = members.iter().filter(|m| m.role == "voter" && m.state != "dead" && answers(&m.site));
+        whole.count() >= arithmetic.quorum.max(1)
+    }
+
     /// The member of the reason; without one, those of its site.
     fn declare_lost(&self) -> Vec<Remedy> {
         let site = self.reason.site.as_ref().map(ToString::to_string);
@@ -243,7 +251,10 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
     let wait = Remedy::of(Action::Wait);
     let correct = |field| Remedy::edit(Edit::Correct, field);
     let remove = |field| Remedy::edit(Edit::Remove, field);
-    let recover = || Remedy::command(RECOVER).only_if("the data of a majority are permanently lost");
+    let recover = || {
+        let remedy = Remedy::command(RECOVER).only_if("the data of a majority are permanently lost");
+        Some(remedy).filter(|_| !case.majority_survives())
+    };
     let site = reason.site.as_ref().map_or("SITE", |site| site.as_str());
     match reason.code {
         C::LearnerPresent
@@ -285,7 +296,6 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::MemberLost
         | C::JoinBackoff
         | C::AwaitingGrant
-        | C::EtcdRefused
         | C::BackupDamaged => vec![wait],
         C::NewQuorumNotAlive
         | C::LostMemberUnconfirmed
@@ -296,8 +306,8 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::RemovalWhileDegraded => {
             case.recover_member().into_iter().chain(case.overriding(Rule::I3)).collect()
         }
-        C::QuorumLost => case.regain_quorum().into_iter().chain([recover()]).collect(),
-        C::DataLost => vec![case.repair(Fault::Member), recover()],
+        C::QuorumLost => case.regain_quorum().into_iter().chain(recover()).collect(),
+        C::DataLost => [case.repair(Fault::Member)].into_iter().chain(recover()).collect(),
         C::MemberUnresponsive | C::MemberStalled | C::EtcdExits => {
             [case.repair(Fault::Member)].into_iter().chain(case.declare_lost()).collect()
         }
@@ -340,16 +350,18 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::SupervisorOutdated
         | C::UnscopedIssuer
         | C::NoPeer
+        | C::DuplicateAgent
         | C::NamespaceTerminating => vec![case.repair(Fault::Agent)],
         C::VersionUnchecked => vec![case.repair(Fault::Agent), case.repair(Fault::Program)],
         C::LearnerUnreachable
         | C::NonTransitivePartition
+        | C::LinkUnreliable
         | C::UpdateUnproven
         | C::PeerDNSUnresolved
         | C::AdoptPeerUnreachable => {
             vec![case.repair(Fault::Network)]
         }
-        C::LeaderUnstable | C::NoTransferee | C::LearnerLagging => {
+        C::LeaderUnstable | C::NoTransferee | C::LearnerLagging | C::EtcdRefused => {
             vec![case.repair(Fault::Member), case.repair(Fault::Network), wait]
         }
         C::LearnerNotAlive
@@ -360,6 +372,10 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::V2Data
         | C::NoRoomToDefragment
         | C::PortInUse
+        | C::MemberSlow
+        | C::MemberStuck
+        | C::EtcdRestarts
+        | C::HostLimit
         | C::StateNotWritable
         | C::DiskFull
         | C::OrphanFailed
@@ -387,7 +403,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
             case.declare_lost().into_iter().chain([case.repair(Fault::ExternalEtcd)]).collect()
         }
         C::AdoptOtherCluster | C::AdoptEndpointMissing | C::AdoptUnfinished => vec![correct("spec.adopt")],
-        C::StoreForbidden => vec![correct("spec.backup")],
+        C::StoreForbidden | C::BackupCostly => vec![correct("spec.backup")],
         C::RootsUnconstrained => vec![case.at_site(Remedy::command("quorate certs isolate"))],
         C::SpecRejected => vec![correct("spec")],
         C::AdoptNameClash => vec![correct("metadata.name")],

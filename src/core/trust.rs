@@ -65,12 +65,15 @@ pub fn trusted_by_all(view: &View, site: &SiteName) -> bool {
 }
 
 /// The members of other sites to which the applications of a site are led while no local one serves. Those of a site
-/// whose roots a voter has not read come last: the applications have hardly read these roots either.
+/// whose roots a voter has not read come last: the applications have hardly read these roots either. Slow
+/// members come before these, and after all others.
 pub fn fallbacks(view: &View, own: &SiteName) -> Vec<Slot> {
-    let alive = view.voters().filter(|m| m.liveness.alive() && !m.external()).filter_map(|m| m.slot.clone());
-    let (known, new): (Vec<_>, _) =
-        alive.filter(|slot| slot.site != *own).partition(|slot| distrusting(view, &slot.site).is_none());
-    if known.is_empty() { new } else { known }
+    let alive = view.voters().filter(|m| m.liveness.alive() && !m.external() && m.site() != Some(own));
+    let rank = |m: &MemberView| {
+        (m.site().is_some_and(|site| distrusting(view, site).is_some()), view.slow.contains(&m.id))
+    };
+    let best = alive.clone().map(rank).min();
+    alive.filter(|m| Some(rank(m)) == best).filter_map(|m| m.slot.clone()).collect()
 }
 
 /// The sites that can sign for the members of another one. During an adoption the external CA signs for all.

@@ -51,9 +51,14 @@ pub fn full(path: &Path) -> Option<Reason> {
     const ROOM: u64 = 64 * 1024;
     let disk = rustix::fs::statvfs(path).ok()?;
     let room = disk.f_bavail.saturating_mul(disk.f_frsize);
-    // Some file systems count no inodes.
-    let full = room < ROOM || (disk.f_files > 0 && disk.f_ffree == 0);
-    full.then(|| Reason::new(Code::DiskFull).detail(path.display().to_string()))
+    let inodes = if free_inodes(path) == Some(0) { " (no inode is free)" } else { "" };
+    (room < ROOM || !inodes.is_empty())
+        .then(|| Reason::new(Code::DiskFull).detail(format!("{}{inodes}", path.display())))
+}
+
+/// How many more files the disk below a path can have; none if it does not count them.
+pub fn free_inodes(path: &Path) -> Option<u64> {
+    rustix::fs::statvfs(path).ok().filter(|disk| disk.f_files > 0).map(|disk| disk.f_favail)
 }
 
 /// The host fault that the last log lines of a process report, if any; `place` is where the process writes.

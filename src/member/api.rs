@@ -85,6 +85,7 @@ fn status(refusal: &Refusal) -> Status {
         | Refusal::OtherIncarnation { .. }
         | Refusal::Running
         | Refusal::NotRunning(_)
+        | Refusal::NotStuck(_)
         | Refusal::Seeded(_) => Status::failed_precondition(text),
         Refusal::NotStarted(_) => Status::unavailable(text),
         Refusal::Archive(crate::archive::Error::Reason(_)) => Status::invalid_argument(text),
@@ -173,9 +174,13 @@ impl Member for Api {
     }
 
     async fn restart(&self, call: Call<RestartRequest>) -> Result<Response<Report>, Status> {
-        let RestartRequest { incarnation: id, defragment } = call.into_inner();
+        let RestartRequest { incarnation: id, defragment, still_ms } = call.into_inner();
         let incarnation = incarnation(&id)?;
-        let report = self.ask(|answer| Request::Restart { incarnation, defragment, answer }).await?;
+        let request = |answer| match still_ms {
+            0 => Request::Restart { incarnation, defragment, answer },
+            _ => Request::RestartStuck(incarnation, std::time::Duration::from_millis(still_ms), answer),
+        };
+        let report = self.ask(request).await?;
         encode(&report).map(Response::new)
     }
 

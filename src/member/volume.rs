@@ -1,4 +1,4 @@
-//! The files of a member volume: `{incarnation.json, desired.json, fence.json, peers.json, data/, archive/, etcd.log}`.
+//! The files of a member volume: `{incarnation.json, desired.json, fence.json, peers.json, exits.json, data/, archive/, etcd.log}`.
 //!
 //! This module only reads and writes them; the guard interprets them. A file that cannot be read is an error and never
 //! replaced by a default, so that no persisted promise is lost silently.
@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_core::federation::member::{Grant, Incarnation, Left, OutsideMark};
+use quorate_core::federation::member::{Grant, Health, Incarnation, Left, OutsideMark};
 use quorate_core::id::IncarnationId;
 use quorate_link::durable;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,18 @@ pub const LEFT: &str = "quorate.left/1";
 
 /// Format of `peers.json`.
 const PEERS: &str = "quorate.peer-routes/1";
+
+/// Format of `exits.json`.
+const EXITS: &str = "quorate.exits/1";
+
+/// The exits of the etcd of one incarnation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Exits {
+    pub(crate) incarnation: Option<IncarnationId>,
+    /// It runs. A supervisor that finds this set at its start has a predecessor that has not stopped it.
+    pub(crate) runs: bool,
+    pub(crate) health: Health,
+}
 
 /// An incarnation that is permanently fenced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +77,12 @@ impl Volume {
     /// The log inside the data directory.
     pub fn wal(&self) -> PathBuf {
         self.data().join("member").join("wal")
+    }
+
+    /// etcd's log, database and snapshots.
+    pub(crate) fn etcd_files(&self) -> impl Iterator<Item = PathBuf> {
+        let folders = [self.wal(), self.data().join("member").join("snap")].into_iter();
+        folders.filter_map(|folder| folder.read_dir().ok()).flatten().flatten().map(|entry| entry.path())
     }
 
     /// The archive of data directories that are no longer used.
@@ -119,6 +137,16 @@ impl Volume {
     /// Writes `peers.json`.
     pub(crate) fn write_peers(&self, known: &Known) -> Result<bool, durable::Error> {
         durable::write(&self.file("peers.json"), PEERS, known)
+    }
+
+    /// `exits.json`.
+    pub(crate) fn exits(&self) -> Result<Option<Exits>, durable::Error> {
+        durable::read(&self.file("exits.json"), EXITS)
+    }
+
+    /// Writes `exits.json`.
+    pub(crate) fn write_exits(&self, exits: &Exits) -> Result<bool, durable::Error> {
+        durable::write(&self.file("exits.json"), EXITS, exits)
     }
 
     /// The mark from outside the volume.

@@ -60,6 +60,8 @@ pub struct Agent {
     pub(crate) asked: Option<Asked>,
     /// Its task has ended, and the next one starts at once.
     pub(crate) ended: bool,
+    /// Since when a local member has served reads at each of its ticks, and the last of these.
+    pub(crate) served: Option<(u64, u64)>,
     /// The last decision in the readable log.
     noted: Option<Decision>,
 }
@@ -128,6 +130,7 @@ impl World {
             local_backups: LocalBackups::new(site.name.clone()),
             asked: None,
             ended: false,
+            served: None,
             noted: None,
         }));
         self.schedule(first, Event::Tick(s, self.boots));
@@ -150,6 +153,7 @@ impl World {
         self.drive(s, agent, Input::Tick);
         if !agent.dies {
             self.question(s, agent);
+            self.judge_quorum(s, agent);
             if self.options.backups {
                 self.judge_claims(agent);
             }
@@ -258,7 +262,7 @@ impl World {
             return Written::NoRecord(failure());
         }
         // What the agent has not learned to be durable, it has not published.
-        self.truth.note_persist(s, Some(agent.controller.record()), &next);
+        self.truth.note_persist(s, Some(agent.controller.record()), &next, self.now);
         let store = &mut self.sites[s].store;
         store.version += 1;
         (store.written, store.record, agent.version) = (true, Some(next), store.version);

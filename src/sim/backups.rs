@@ -9,10 +9,14 @@ use quorate_core::backup::{
 };
 use quorate_core::federation::member::Mark;
 use quorate_core::id::{FileId, Index, Revision, SiteName, Term, Uid};
+use quorate_core::reason::Code;
 
 use crate::etcd::At;
 use crate::files::{Folder, State, Stored};
 use crate::world::World;
+
+/// An agent reports a backup that hangs after this time.
+pub(crate) const OVERDUE_MS: u64 = 120_000;
 
 /// What an agent knows of its backups.
 #[derive(Debug)]
@@ -176,6 +180,13 @@ impl World {
     }
 
     fn save(&mut self, s: usize, uid: Uid, local_backups: &mut LocalBackups, now_ms: u64) {
+        let (hangs, saves) =
+            (self.sites[s].setup.backups_hang, matches!(local_backups.job.assignment.role, Role::Save(_)));
+        let overdue = hangs.filter(|since| saves && since + OVERDUE_MS <= self.now);
+        local_backups.local.set_problem("overdue", overdue.map(|_| Code::BackupFailed.into()));
+        if hangs.is_some() {
+            return;
+        }
         let unix_s = u64::try_from(self.wall(s) / 1_000).unwrap_or_default();
         let Some(round) = local_backups.local.round(&local_backups.job, Now { ms: now_ms, unix_s }) else {
             return;

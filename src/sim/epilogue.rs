@@ -58,12 +58,12 @@ type Played = Result<(), &'static str>;
 
 impl World {
     /// How long after the start the user may still take back a hibernation or a version.
-    const fn scenario_ends_ms(&self) -> u64 {
+    pub(crate) const fn scenario_ends_ms(&self) -> u64 {
         if self.setup.hibernate.is_some() || self.setup.version.is_some() { 150_000 } else { 0 }
     }
 
     /// Whether a site outside the spec has not learnt that it has left. No deletion or hibernation reaches it.
-    fn has_stragglers(&self) -> bool {
+    pub(crate) fn has_stragglers(&self) -> bool {
         let outside =
             |site: &&Site| self.scenario.current.as_ref().is_some_and(|cr| !cr.spec.has_site(&site.name));
         let mut agents = self.sites.iter().filter(outside).flat_map(|site| &site.agents);

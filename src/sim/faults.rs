@@ -119,6 +119,8 @@ pub enum Fault {
     Lie(usize, u64, u64),
     /// One that only the operator ends.
     Lasting(Lasting),
+    /// Something neither works nor is dead, for so long.
+    HalfBroken(crate::half_broken::HalfBroken, u64),
 }
 
 /// A fault and its time.

@@ -16,7 +16,7 @@ const LIARS: u64 = 10;
 /// Faults strike within this time after the start.
 const FAULTS_MS: u64 = 22_000;
 /// Everything that can be repaired is repaired at this time.
-const HEAL_MS: u64 = 28_000;
+pub(crate) const HEALED_AT: u64 = BEGIN_MS + 28_000;
 /// After the repair the world must reach the desired state within this time: unstable leaders block changes for five
 /// minutes, and the operator may be needed before and after.
 const CONVERGE_TIMEOUT_MS: u64 = 900_000;
@@ -73,6 +73,7 @@ pub(crate) fn faults_among(seed: u64, liars: u64) -> Vec<Timed> {
     faults.extend(faults::updates(&mut Rng::new(seed, 10), from, to));
     faults.extend(faults::upkeep(&mut Rng::new(seed, 11), sites, from, to));
     faults.extend(faults::lasting(&mut Rng::new(seed, 14), sites, from, to));
+    faults.extend(crate::half_broken::draw_short(&mut Rng::new(seed, 16), sites, from, to));
     if has_backups(seed) {
         faults.extend(faults::backups(&mut Rng::new(seed, 12), sites, from, to));
     }
@@ -107,7 +108,7 @@ pub fn play_with(
     for timed in faults {
         world.schedule(timed.at.saturating_sub(world.now), Event::Strike(timed.fault));
     }
-    while world.now < BEGIN_MS + HEAL_MS && world.violations.is_empty() && world.step() {}
+    while world.now < HEALED_AT && world.violations.is_empty() && world.step() {}
     heal(&mut world);
     let end = world.now + CONVERGE_TIMEOUT_MS;
     let mut why = unsettled(&world);
@@ -119,6 +120,9 @@ pub fn play_with(
     }
     if world.violations.is_empty() {
         super::epilogue::play(&mut world);
+    }
+    if world.violations.is_empty() {
+        super::half_broken::epilogue(&mut world);
     }
     if world.clusters.iter().any(|cluster| !cluster.leader_holds_everything()) {
         world.violate("no acknowledged write is lost", "the leader lacks an acknowledged write".to_owned());

@@ -91,6 +91,7 @@ impl Env for Host<'_> {
             stale: site.setup.stale.clone(),
             roots: if site.setup.old_agent { Arc::default() } else { Arc::clone(&site.trust.roots) },
             untrusted: world.untrusted(s),
+            duplicates: world.duplicates(s),
             autoscaled: site.setup.autoscaled,
             images: world.setup.images,
             record_gone: site.setup.record_gone.is_some(),
@@ -176,6 +177,7 @@ impl World {
             }
             Action::Restart { slot, defragment: true, .. } => world.defragment(s, &slot),
             Action::Restart { slot, defragment: false, .. } => world.reread(s, &slot),
+            Action::RestartStuck(slot, ..) => world.restart_stuck(s, &slot),
             Action::Archive(slot, id, why) => {
                 let v = world.volume(s, &slot);
                 if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {

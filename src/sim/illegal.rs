@@ -187,6 +187,8 @@ fn complete_rows(view: &mut View) {
             member: member.id,
             misses: 0,
             good_ms: 60_000,
+            refuses_new: false,
+            unreliable: None,
             rtt_us: 1,
             least_us: 1,
             stale: false,
@@ -337,7 +339,16 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
             }
             remove(learner.id)
         }
-        Rule::I5 | Rule::I7 | Rule::I14 | Rule::I18 | Rule::I19 | Rule::I20 | Rule::I21 | Rule::I22 => {
+        Rule::I5
+        | Rule::I7
+        | Rule::I14
+        | Rule::I18
+        | Rule::I19
+        | Rule::I20
+        | Rule::I21
+        | Rule::I22
+        | Rule::I27
+        | Rule::I28 => {
             return None;
         }
     };

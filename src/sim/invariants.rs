@@ -198,6 +198,7 @@ pub fn unsettled(w: &World) -> Option<String> {
         let node = &cluster.nodes[at];
         if !node.running
             || node.stalled
+            || node.stuck().is_some()
             || w.truth.lost(node)
             || !(at == leader || cluster.reaches(leader, at))
         {

@@ -14,6 +14,7 @@ pub mod etcd;
 pub mod faults;
 pub mod files;
 mod forge;
+pub mod half_broken;
 mod hibernation;
 pub mod history;
 mod host;

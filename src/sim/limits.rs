@@ -53,19 +53,18 @@ impl World {
         !node.started
             || node.slow_disk
             || node.stalled
+            || node.stuck().is_some()
             || served.any(|(id, mark)| id == node.id && mark.index.0 > node.durable() as u64)
             || self.truth.lost(node)
             || self.attested_lost(node.id)
             || (record && !node.running)
     }
 
-    /// Whether an agent has not learnt yet that the loss of a member was taken back, or has judged its running step
-    /// before it learnt that. The view of an agent alone excuses nothing: a record must once have attested the loss.
+    /// Whether an agent may not have learnt yet that the loss of a member was taken back. While faults strike that can
+    /// take any time.
     pub(crate) fn still_counted_lost(&self, id: quorate_core::id::MemberId) -> bool {
-        let controllers = self.sites.iter().flat_map(|site| &site.agents).map(|agent| &agent.controller);
-        let mut views = controllers.flat_map(|c| c.view().into_iter().chain(c.judged_on()));
-        self.truth.once_attested.contains(&id)
-            && views.any(|view| view.member(id).is_some_and(|member| member.liveness.dead()))
+        let reported_by = |until: &u64| (*until).max(self.truth.disturbed_until) + 2 * crate::truth::GRACE_MS;
+        self.truth.attested_until.get(&id).is_some_and(|until| self.now <= reported_by(until))
     }
 
     /// Whether the record of any site attests that the data of a member are lost.

@@ -176,7 +176,7 @@ impl World {
         self.start_etcd(s, v);
     }
 
-    fn find_node(&self, cluster: ClusterId, member: MemberId) -> Option<(usize, At)> {
+    pub(crate) fn find_node(&self, cluster: ClusterId, member: MemberId) -> Option<(usize, At)> {
         self.clusters
             .iter()
             .enumerate()

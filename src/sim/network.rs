@@ -48,6 +48,11 @@ impl Mailbox {
         self.unsent = Some(publication);
     }
 
+    /// The last observation that was sent.
+    pub(crate) fn last(&self) -> Option<Arc<SiteObservation>> {
+        self.sent.as_ref().map(|(sent, _)| Arc::clone(sent))
+    }
+
     /// Peers number what arrives, and a real agent repeats its observation from time to time. So it replaces that of a
     /// second agent of the site that has ended.
     pub(crate) fn repeat(&mut self) {
@@ -196,7 +201,7 @@ impl World {
     pub fn deliver(&mut self, from: usize, to: usize, message: Message) {
         let (site, now) = (self.names[from].clone(), self.now);
         if let Message::Gossip(observation, arrival, at) = message {
-            let mut news = false;
+            let (mut news, observation) = (false, self.accepted(from, to, observation));
             for agent in self.sites[to].agents.iter_mut().filter(|agent| agent.paused_until <= now) {
                 let (site, observation, age_ms) = (site.clone(), Arc::clone(&observation), now - at);
                 let known = std::mem::replace(&mut agent.mailbox.received[from], arrival) == arrival;

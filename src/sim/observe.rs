@@ -4,8 +4,12 @@ use quorate_core::controller::{Comparison, DataHash, Hashes, Sampled, Target};
 use quorate_core::federation::observed::{ListedMember, Status, Version};
 use quorate_core::id::{Index, Revision, Slot, Term};
 
-use crate::etcd::{At, Node};
+use crate::etcd::{At, Node, Stuck};
 use crate::world::World;
+
+fn answers(node: &Node) -> bool {
+    node.running && node.stuck() != Some(Stuck::Frozen)
+}
 
 impl World {
     /// The running etcd of a local slot, or the external member that the slot stands for: its cluster and its index.
@@ -13,7 +17,7 @@ impl World {
         let own =
             self.sites[s].volumes.iter().find(|volume| volume.slot == *slot).and_then(|volume| volume.node);
         let external = || self.external(s).find(|(other, _)| other == slot).map(|(_, at)| (0, at));
-        own.or_else(external).filter(|(c, at)| self.clusters[*c].nodes[*at].running)
+        own.or_else(external).filter(|(c, at)| answers(&self.clusters[*c].nodes[*at]))
     }
 
     /// The members that quorate has not created, with their slots at the site that declares them.
@@ -54,7 +58,7 @@ impl World {
         let cluster = self.clusters.iter().find(|cluster| cluster.id == target.cluster)?;
         let node = &cluster.nodes[cluster.find(target.member)?];
         let open = self.links.both(s, node.site) && !self.setup.unreachable.contains(&target.peer_url);
-        (node.running && open && self.accepts_probe(s, node, target)).then_some(node)
+        (answers(node) && open && self.accepts_probe(s, node, target)).then_some(node)
     }
 
     pub(crate) fn probe(&self, s: usize, target: &Target) -> Option<u32> {
@@ -101,7 +105,11 @@ impl World {
             alarms: self.setup.alarm.into_iter().collect(),
             faulty: node.leader().is_none(),
             list: cluster.local_list(at).map(quorate_core::federation::observed::MemberList::digest),
-            ready: node.leader().is_some(),
+            ready: if node.conf().is_voter(at) {
+                cluster.linearizable_list(at).is_some()
+            } else {
+                node.leader().is_some()
+            },
             downgrading: cluster.downgrading,
         })
     }

@@ -11,6 +11,7 @@ use crate::faults::{Io, When};
 use crate::world::{Event, World};
 
 impl World {
+    #[expect(clippy::too_many_lines, reason = "one arm per command")]
     pub(crate) fn perform(&mut self, s: usize, agent: &mut Agent, command: Command) {
         // etcd serves linearizable reads one batch after the other, so each may wait for the one before. A follower
         // asks its leader; the sample of a leader has two such reads, for readiness and for the list.
@@ -26,6 +27,19 @@ impl World {
             }
             Command::Probe(target, _) => {
                 Input::Probed { member: target.member, rtt_us: self.probe(s, &target) }
+            }
+            Command::Connect(target, _) => Input::Connected(target.member, self.probe(s, &target).is_some()),
+            Command::List(slot) => {
+                let list = |(c, at): (usize, _)| Some(self.clusters[c].linearizable_list(at)?.1.clone());
+                Input::Listed(self.running(s, &slot).and_then(list))
+            }
+            Command::TakeOver(leader, to, deadline_ms) => {
+                let reached = self.probe(s, &leader).is_some();
+                if let Some((c, at)) = self.find_node(leader.cluster, leader.member).filter(|_| reached) {
+                    self.note(|| format!("sends MoveLeader({to}) to take over"), Some(s));
+                    self.clusters[c].call(at, &Request::MoveLeader(to), deadline_ms, 0);
+                }
+                Input::SteppedAside(CallResult::Unknown)
             }
             Command::Reach(target, _) => {
                 let rtt_us = self.probe(s, &target).filter(|_| self.listens(&target));

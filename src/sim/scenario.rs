@@ -76,6 +76,7 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
         update: None,
         maintenance: None,
         hibernate: None,
+        leader: None,
         etcd: None,
         allow_single_voter: single.then_some(true),
         bootstrap: None,

@@ -66,6 +66,12 @@ impl Default for Setup {
 pub struct SiteSetup {
     /// Its agent neither sends nor receives; its members do.
     pub agent_cut: bool,
+    /// Since when the disk for its backups hangs.
+    pub backups_hang: Option<u64>,
+    /// What a copy of its machine reports, while that runs.
+    pub copy: Option<std::sync::Arc<quorate_core::federation::observed::SiteObservation>>,
+    /// Which agent of each other site it accepts, while one has a copy.
+    pub boots: std::collections::BTreeMap<usize, quorate_core::boots::Boots>,
     /// It has only the etcd that its members run.
     pub lacks_etcd: bool,
     /// The version that exits at its start here.

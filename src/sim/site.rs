@@ -99,6 +99,8 @@ pub struct Volume {
     pub fragmented: bool,
     /// When it was last defragmented, s.
     pub defragmented_s: Option<u64>,
+    /// How long a sync takes, ms.
+    pub sync_ms: u32,
     /// Why its etcd does not start.
     pub blocked: Option<Code>,
     /// The machine is off until this time.
@@ -140,6 +142,7 @@ impl Volume {
             image: None,
             fragmented: false,
             defragmented_s: None,
+            sync_ms: 10,
             blocked: None,
             held_until: 0,
             stale: None,
@@ -186,12 +189,18 @@ impl Volume {
             starts: self.starts,
             options: self.running.clone().filter(|_| self.process != Process::Exited),
             granted: self.grant.as_ref().map(|grant| grant.settings.version.clone()),
-            volume: Some(VolumeUse { size: 64 << 30, free: 32 << 30, defragmented_s: self.defragmented_s }),
+            volume: Some(VolumeUse {
+                size: 64 << 30,
+                free: 32 << 30,
+                defragmented_s: self.defragmented_s,
+                sync_ms: Some(self.sync_ms),
+            }),
             last_words: self.last_words.map(str::to_owned),
             archived: Vec::new(),
             left: self.left.clone(),
             blocked: self.blocked.map(Into::into),
             asks: self.asks.is_some(),
+            health: Some(Box::default()),
         }
     }
 }
@@ -278,7 +287,8 @@ impl Site {
             let flags = flags.into_iter().fold(0, |all, flag| all << 1 | u64::from(flag));
             let refused =
                 u64::from(matches!(volume.process, Process::Quarantined(_) | Process::AwaitingGrant));
-            news.wrapping_mul(1_021).wrapping_add(volume.starts << 6 | refused << 5 | flags)
+            news.wrapping_mul(1_021)
+                .wrapping_add(u64::from(volume.sync_ms) << 32 | volume.starts << 6 | refused << 5 | flags)
         })
     }
 }

@@ -185,6 +185,7 @@ impl World {
             }
             Fault::Forge(s, draw) => self.forge(s, draw),
             Fault::Gone(s) => self.lose_site(s),
+            Fault::HalfBroken(fault, ms) => self.break_half(fault, ms),
             Fault::Lasting(fault) => self.strike_lasting(fault),
             Fault::Readdress(s) => {
                 let Some(volume) = self.sites[s].volumes.iter_mut().find(|v| v.node.is_some()) else {

@@ -1,6 +1,6 @@
 //! The true state, as far as the model of etcd does not record it itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::federation::member::{Grant, IncarnationState};
@@ -41,8 +41,8 @@ pub struct Truth {
     pub(crate) ops: Vec<Op>,
     pub(crate) seeds: Vec<(Uid, Epoch, usize)>,
     pub(crate) forgiven: u32,
-    /// The members whose data a stored record has ever called lost.
-    pub(crate) once_attested: BTreeSet<MemberId>,
+    /// When a record that called the data of a member lost was last written or replaced.
+    pub(crate) attested_until: BTreeMap<MemberId, u64>,
     pub(crate) highest: Vec<(Epoch, Seq)>,
     pub(crate) alive_at: Vec<u64>,
     pub(crate) steady_since: Vec<u64>,
@@ -50,6 +50,8 @@ pub struct Truth {
     pub(crate) quorum_at: u64,
     pub(crate) conf: Option<Arc<Conf>>,
     pub(crate) changed_at: u64,
+    /// When the last fault ends that may keep messages from agents.
+    pub(crate) disturbed_until: u64,
     pub(crate) freed: Vec<(PeerUrl, u64)>,
     pub(crate) tokens: Vec<super::tokens::Usable>,
     pub(crate) reported: [bool; 24],
@@ -67,7 +69,7 @@ impl Truth {
             ops: Vec::new(),
             seeds: Vec::new(),
             forgiven: 0,
-            once_attested: BTreeSet::new(),
+            attested_until: BTreeMap::new(),
             highest: vec![(Epoch(0), Seq(0)); sites],
             alive_at: Vec::new(),
             steady_since: Vec::new(),
@@ -75,6 +77,7 @@ impl Truth {
             quorum_at: super::scenario::BEGIN_MS,
             conf: None,
             changed_at: 0,
+            disturbed_until: super::history::HEALED_AT,
             freed: Vec::new(),
             tokens: Vec::new(),
             reported: [false; 24],
@@ -107,15 +110,19 @@ impl Truth {
     }
 
     /// Checks `i18` on the durable store, before a record is written.
-    pub fn note_persist(&mut self, s: usize, old: Option<&Record>, new: &Record) {
+    pub fn note_persist(&mut self, s: usize, old: Option<&Record>, new: &Record, now: u64) {
         let number = (new.epoch, new.seq());
         let fell = old.is_some_and(|old| number < (old.epoch, old.seq()));
         if fell && self.forgiven & (1 << s) == 0 {
             self.reported[18] = true;
         }
         self.highest[s] = self.highest[s].max(number);
-        let lost = new.incarnations.iter().filter(|incarnation| incarnation.state == IncarnationState::Lost);
-        self.once_attested.extend(lost.filter_map(|incarnation| incarnation.member));
+        let lost = old
+            .into_iter()
+            .chain([new])
+            .flat_map(|record| &record.incarnations)
+            .filter(|incarnation| incarnation.state == IncarnationState::Lost);
+        self.attested_until.extend(lost.filter_map(|incarnation| Some((incarnation.member?, now))));
     }
 
     /// Records a proposal of an executor.
@@ -174,7 +181,7 @@ impl Truth {
         self.steady_since.resize(cluster.nodes.len(), now);
         self.led_at.resize(cluster.nodes.len(), 0);
         for (since, _) in
-            self.steady_since.iter_mut().zip(&cluster.nodes).filter(|(_, node)| !node.running || node.stalled)
+            self.steady_since.iter_mut().zip(&cluster.nodes).filter(|(_, node)| !node.running || node.hangs())
         {
             *since = now;
         }

@@ -73,6 +73,10 @@ pub enum Event {
     Ease(usize),
     /// The power of a member's machine fails.
     KillNow(usize, usize),
+    /// A half-broken state ends.
+    Whole(crate::half_broken::HalfBroken),
+    /// A link is cut, or restored.
+    Link(usize, usize, bool),
     /// The operator reads the statuses.
     Operator,
     /// The operator declares the members of a site lost.
@@ -310,6 +314,8 @@ impl World {
             Event::Space => self.clusters.iter_mut().for_each(|cluster| cluster.no_space = self.setup.full),
             Event::Ease(s) => self.ease(s),
             Event::KillNow(s, v) => self.kill_now(s, v),
+            Event::Whole(fault) => self.make_whole(fault),
+            Event::Link(from, to, up) => self.set_link(from, to, up),
             Event::Operator => self.operate(),
             Event::DeclareLost(s) => self.declare_lost(s),
         }

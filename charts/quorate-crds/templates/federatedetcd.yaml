@@ -1002,6 +1002,21 @@ spec:
                         type: string
                     type: object
                 type: object
+              leader:
+                description: Where the raft leader should be.
+                nullable: true
+                properties:
+                  prefer:
+                    description: >-
+                      The clusters with most writers, the best first. A voter there leads unless it
+                      has a fault.
+                    items:
+                      type: string
+                    maxItems: 16
+                    nullable: true
+                    type: array
+                    x-kubernetes-list-type: atomic
+                type: object
               maintenance:
                 description: Defragmentation, and when members may be restarted.
                 nullable: true
@@ -1259,7 +1274,9 @@ spec:
                       type: string
                     type: array
                   canLoseMembers:
-                    description: How many more members can fail without stopping writes.
+                    description: >-
+                      How many more members can fail without stopping writes, over the links that
+                      work.
                     format: int32
                     minimum: 0.0
                     type: integer
@@ -1342,6 +1359,12 @@ spec:
                       type: string
                     type: array
                     x-kubernetes-list-type: atomic
+                  storeRevision:
+                    description: "`spec.backup.store` has a backup up to this revision."
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   unreachable:
                     description: >-
                       The sites that have reported a backup and are unreachable now. They are not
@@ -1475,7 +1498,9 @@ spec:
                 nullable: true
                 type: string
               endpoints:
-                description: Client endpoints of the voters; those that will be removed come last.
+                description: >-
+                  Client endpoints of the voters; slow ones, and those that will be removed, come
+                  last.
                 items:
                   type: string
                 type: array
@@ -1557,6 +1582,35 @@ spec:
                 description: The id of the raft leader.
                 nullable: true
                 type: string
+              leadership:
+                description: Why that member leads, and the last changes of the leader.
+                nullable: true
+                properties:
+                  changes:
+                    description: The last changes that this agent has seen since its start, the oldest first.
+                    items:
+                      description: One change of the leader.
+                      properties:
+                        at:
+                          description: When it was seen, in seconds since 1970.
+                          format: int64
+                          minimum: 0.0
+                          type: integer
+                        member:
+                          description: The name of the new leader, or its id if it is no member any more.
+                          type: string
+                        reason:
+                          description: |-
+                            `LeaderDown` or `Election`; `Planned` for a restart or a removal; or in what the new leader was better: `Reach`,
+                            `Agent`, `Backups`, `Disk`, `Preferred` or `Distance`.
+                          type: string
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  message:
+                    description: How it became the leader, and why a better or preferred voter does not lead yet.
+                    type: string
+                type: object
               maintenance:
                 description: Planned work; absent if none is due and no window is closed.
                 nullable: true
@@ -1637,12 +1691,33 @@ spec:
                       description: Why it is not alive.
                       nullable: true
                       type: string
+                    restarts:
+                      description: The exits of its etcd that were not planned; absent if there was none.
+                      nullable: true
+                      properties:
+                        count:
+                          description: How many there have been on this data directory.
+                          format: int32
+                          minimum: 0.0
+                          type: integer
+                        lastAt:
+                          description: When the last one was, in seconds since 1970.
+                          format: int64
+                          minimum: 0.0
+                          type: integer
+                        lastCause:
+                          description: The cause of the last one.
+                          type: string
+                      type: object
                     role:
                       description: "`voter` or `learner`."
                       type: string
                     site:
                       description: Its site.
                       type: string
+                    slow:
+                      description: Its disk is much slower than that of another voter.
+                      type: boolean
                     state:
                       description: "`alive`, `unknown` or `dead`."
                       type: string
@@ -1853,6 +1928,23 @@ spec:
                 description: The federation's uid, created by the bootstrap ballot.
                 nullable: true
                 type: string
+              warnings:
+                description: What works badly, or is about to fail.
+                items:
+                  description: Something that works badly, or is about to fail.
+                  properties:
+                    message:
+                      description: What is wrong, and where.
+                      type: string
+                    reason:
+                      description: The reason code, for `quorate explain`.
+                      type: string
+                    remedy:
+                      description: What helps.
+                      type: string
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
             type: object
         required:
         - spec

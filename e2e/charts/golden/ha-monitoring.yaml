@@ -1462,6 +1462,15 @@ spec:
             summary: the leader of etcd {{ $labels.federation }} keeps changing
             description: etcd {{ $labels.federation }} has changed its leader four times or more in 15 minutes. Each election interrupts writes.
             runbook_url: https://runbooks.example.com/quorate/alerts/leader-unstable.md
+        - alert: QuorateDegraded
+          expr: quorate_degraded == 1
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: A part of etcd {{ $labels.federation }} works badly ({{ $labels.reason }})
+            description: etcd {{ $labels.federation }} has had the warning {{ $labels.reason }} for 10 minutes. Its status names the place and the remedy.
+            runbook_url: https://runbooks.example.com/quorate/alerts/degraded.md
         # A new federation has a backup within a minute; an upgrade of the agents takes a few minutes.
         - alert: QuorateBackupMissing
           expr: quorate_backup_ready == 0 and quorate_voters > 0 unless quorate_backup_disabled == 1

@@ -231,7 +231,7 @@ impl Federation {
     /// The report of a member's supervisor.
     pub(crate) fn report(&self, index: usize, runs: bool) -> MemberReport {
         MemberReport {
-            volume: Some(VolumeUse { size: 8 << 30, free: 7 << 30, defragmented_s: None }),
+            volume: Some(VolumeUse { size: 8 << 30, free: 7 << 30, defragmented_s: None, sync_ms: Some(10) }),
             incarnation: Some(self.incarnation(index)),
             process: if runs { Process::Running } else { Process::Exited },
             pid: runs.then_some(7),
@@ -284,6 +284,8 @@ impl Federation {
             good_ms: 6_000,
             rtt_us: 400,
             least_us: 300,
+            refuses_new: false,
+            unreliable: None,
             // Agents probe every second only while there is a problem.
             stale: !attention,
         };
@@ -325,6 +327,8 @@ impl Federation {
                 volume: None,
                 status: runs.then(|| self.status(site)),
                 certificates_good: true,
+                health: None,
+                stuck: false,
             }],
             links: self.members.iter().map(link).collect(),
             leader: leads,

@@ -37,6 +37,7 @@ pub fn plan(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> Vec<Plan
 fn desired(wanted: &Manifest) -> Desired {
     Desired {
         generation: Generation(1),
+        leader_cause: None,
         slots: wanted.layout.slots.clone(),
         allow_single_voter: wanted.layout.allow_single_voter,
         lost_members: Vec::new(),
@@ -92,6 +93,8 @@ fn view(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> View {
         .iter()
         .map(|m| Link {
             member: m.id,
+            refuses_new: false,
+            unreliable: None,
             misses: 0,
             good_ms: safety::PROVEN_MS,
             rtt_us: 1,
@@ -127,6 +130,9 @@ fn view(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> View {
         sites: sites.collect(),
         own_leads: true,
         leader,
+        witness: None,
+        history: quorate_core::federation::leaders::LeaderHistory::default(),
+        slow: Vec::new(),
         term: Term(1),
         commit: Index(1),
         alarms: Vec::new(),

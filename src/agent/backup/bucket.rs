@@ -2,6 +2,7 @@
 //! restore it when no site is left.
 
 use std::convert::Infallible;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use quorate_link::clock::Clock;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
+use super::overdue::{OnDrop, bytes, watched};
 use super::ownership::Owner;
 use super::replicate::Attempts;
 use super::{Backups, access};
@@ -91,10 +93,17 @@ impl<R: Runtime> Backups<R> {
     pub(super) async fn upload(&self, assignment: &Assignment, uid: Uid, slot: &Slot, url: &str) {
         let attempts = Attempts::new(&self.names.site, url);
         let mut writer = Writer { attempts, compared: None, read_s: Clock::unix_seconds(), damaged: false };
+        let _forgotten =
+            OnDrop(|| self.local_backups.edit_state(|local| (local.stored, local.unpruned) = (None, None)));
         loop {
             let mut used = None;
             let stowed = Box::pin(async {
-                let bucket = self.opened(assignment, uid, url).await?;
+                let bucket = self.answered(url, 0, Box::pin(self.opened(assignment, uid, url))).await?;
+                if !bucket.excludes {
+                    self.unpruned(Some(format!(
+                        "{url} has no conditional writes, so nothing is deleted there"
+                    )));
+                }
                 used.clone_from(&bucket.credentials);
                 future::try_join(
                     self.upload_loop(assignment, slot, &bucket, &mut writer),
@@ -110,6 +119,23 @@ impl<R: Runtime> Backups<R> {
             }
             self.failed(&mut writer.attempts, &fault, writer.damaged || access::is_forbidden(&fault)).await;
         }
+    }
+
+    /// Runs requests to a store, and reports what it lacks while they hang.
+    async fn answered<T>(&self, url: &str, bytes: u64, requests: Pin<Box<impl Future<Output = T>>>) -> T {
+        let problem = |age_s| {
+            let (stored, last) = (self.local_backups.copies().stored, self.local_backups.copies().last);
+            let has =
+                stored.map(|stored| format!(", and has revision {stored} of {last}")).unwrap_or_default();
+            Reason::new(Code::BackupNotCopied)
+                .site(&self.names.site)
+                .detail(format!("{url} has hung for {age_s} s{has}"))
+        };
+        watched(&self.local_backups, (url, bytes), problem, requests).await
+    }
+
+    fn unpruned(&self, why: Option<String>) {
+        self.local_backups.edit_state(|local| local.unpruned = why.map(Into::into));
     }
 
     async fn upload_loop(
@@ -129,12 +155,19 @@ impl<R: Runtime> Backups<R> {
                 let due = Schedule::read_all_due(there.uid, writer.read_s, now_s);
                 listed = Some(Clock::start());
                 // Older sets are not downloaded: they could not be replaced anyway.
-                Box::pin(there.audit(if due { Depth::Newest } else { Depth::Modified })).await?;
+                let (depth, size) =
+                    if due { (Depth::Newest, bytes(&self.offered())) } else { (Depth::Modified, 0) };
+                self.answered(there.store.url(), size, Box::pin(there.audit(depth))).await?;
                 writer.read_s = now_s;
                 writer.damaged |= there.sets().newest().is_some_and(|set| !set.is_whole());
             }
-            if Box::pin(self.may_continue(assignment, slot, there, writer)).await? {
+            if self
+                .answered(there.store.url(), 0, Box::pin(self.may_continue(assignment, slot, there, writer)))
+                .await?
+            {
+                self.note_stored(assignment, there);
                 Box::pin(self.upload_missing(bucket)).await?;
+                self.note_stored(assignment, there);
                 writer.damaged = false;
                 self.succeeded(&mut writer.attempts);
             }
@@ -144,6 +177,11 @@ impl<R: Runtime> Backups<R> {
                 () = tokio::time::sleep(every.saturating_sub(listed.map_or(every, |at| at.elapsed()))) => {}
             }
         }
+    }
+
+    fn note_stored(&self, assignment: &Assignment, there: &Repository) {
+        let stored = there.sets().current(assignment.epoch).map(|set| set.last().last);
+        self.local_backups.edit_state(|local| local.stored = stored);
     }
 
     /// Rule I19 for the files that only the store has: the whole site may have been put back, with its own backups.
@@ -207,18 +245,18 @@ impl<R: Runtime> Backups<R> {
         let (here, there, offered) = (self.local_backups.repository()?, &bucket.repository, self.offered());
         let lacking = there.sets().lacks(&offered.iter().map(|file| file.id).collect::<Vec<_>>());
         let files: Vec<File> = offered.iter().filter(|file| lacking.contains(&file.id)).copied().collect();
-        if !offered.is_empty() {
-            there.label(Label::name(&self.names.federation)).await?;
-            // A store with a retention period keeps it; then it is void once there are newer data.
-            drop(there.unlabel(|label| matches!(label, Label::Deleted(..))).await);
-        }
         let copied = async {
+            if !offered.is_empty() {
+                there.label(Label::name(&self.names.federation)).await?;
+                // A store with a retention period keeps it; then it is void once there are newer data.
+                drop(there.unlabel(|label| matches!(label, Label::Deleted(..))).await);
+            }
             for entry in here.entries(&files).await? {
                 there.take(&here.store, entry).await?;
             }
             Ok(())
         };
-        self.suspecting(copied.await).await?;
+        self.suspecting(self.answered(there.store.url(), bytes(&files), Box::pin(copied)).await).await?;
         bucket.supplied.notify_one();
         Ok(())
     }
@@ -229,16 +267,29 @@ impl<R: Runtime> Backups<R> {
         let (there, mut wait) =
             (&bucket.repository, Backoff::new(maintain::VERIFY_RETRY, maintain::VERIFY_RETRY_MAX));
         let (url, key) = (there.store.url(), format!("{} verified", there.store.url()));
+        let hangs = |age_s| {
+            Reason::new(Code::BackupUnverified)
+                .site(&self.names.site)
+                .detail(format!("{url}: that has taken {age_s} s"))
+        };
         let unverified = || there.sets().unverified().filter(|_| bucket.excludes);
         loop {
             bucket.supplied.notified().await;
             while let Some(set) = unverified() {
                 let pruned =
-                    Box::pin(self.local_backups.prune(url, there.uid, None, bucket.credentials.as_ref()))
-                        .await;
+                    Box::pin(self.local_backups.prune(url, there.uid, None, bucket.credentials.as_ref()));
+                // It may wait for its turn behind those of other federations, so it gets an hour more.
+                let pruned = watched(
+                    &self.local_backups,
+                    (&key, bytes(&self.offered()) + (3_600 << 20)),
+                    hangs,
+                    pruned,
+                )
+                .await;
                 Box::pin(there.audit(if pruned.is_ok() { Depth::Modified } else { Depth::Newest })).await?;
                 bucket.damaged.notify_one();
                 if unverified() != Some(set) {
+                    self.unpruned(pruned.err().map(|fault| format!("nothing is deleted in {url}: {fault}")));
                     continue;
                 }
                 if let Err(fault) = pruned {

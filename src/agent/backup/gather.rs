@@ -88,7 +88,7 @@ impl<R: Runtime> Backups<R> {
                 let sets = self.local_backups.sets()?;
                 self.replicate(
                     assignment,
-                    &self.peers.channel_to(site)?,
+                    (site.as_str(), &self.peers.channel_to(site)?),
                     &sets.worth_passing_on(),
                     Some(epoch),
                 )

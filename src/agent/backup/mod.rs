@@ -14,6 +14,7 @@ mod file;
 mod gather;
 mod keys;
 mod moving;
+mod overdue;
 mod ownership;
 mod panics;
 pub mod reader;

@@ -10,6 +10,7 @@ use quorate_link::backoff::Backoff;
 use quorate_link::clock::Clock;
 use quorate_link::transport::Channel;
 
+use super::overdue::{bytes, watched};
 use super::{Backups, sender};
 use crate::adapters::Runtime;
 use crate::fault::Fault;
@@ -66,7 +67,13 @@ impl<R: Runtime> Backups<R> {
             files.mark_unchanged();
             // Boxed: this waits most of the time, several times for each federation.
             match Box::pin(async {
-                self.replicate(assignment, &self.peers.channel_to(site)?, &self.offered(), None).await
+                self.replicate(
+                    assignment,
+                    (site.as_str(), &self.peers.channel_to(site)?),
+                    &self.offered(),
+                    None,
+                )
+                .await
             })
             .await
             {
@@ -118,7 +125,7 @@ impl<R: Runtime> Backups<R> {
         loop {
             files.mark_unchanged();
             let offered = self.offered();
-            let replicated = Box::pin(self.replicate(assignment, channel, &offered, None)).await;
+            let replicated = Box::pin(self.replicate(assignment, (pod, channel), &offered, None)).await;
             let holds = replicated.is_ok() && !offered.is_empty();
             self.local_backups.edit_state(|local| {
                 if holds {
@@ -162,7 +169,7 @@ impl<R: Runtime> Backups<R> {
     pub(super) async fn replicate(
         &self,
         assignment: &Assignment,
-        to: &Channel,
+        (place, to): (&str, &Channel),
         files: &[File],
         restore: Option<Epoch>,
     ) -> Result<bool, Fault> {
@@ -179,7 +186,13 @@ impl<R: Runtime> Backups<R> {
             }
             Ok(!files.is_empty())
         };
-        self.suspecting(sent.await).await
+        let hangs = |age_s| {
+            Reason::new(Code::BackupNotCopied)
+                .site(&self.names.site)
+                .detail(format!("the copy to {place} has hung for {age_s} s"))
+        };
+        self.suspecting(watched(&self.local_backups, (place, bytes(&files)), hangs, Box::pin(sent)).await)
+            .await
     }
 
     /// A copy may have failed because the local file is bad.

@@ -5,12 +5,13 @@ use std::time::Duration;
 use futures::{FutureExt as _, future};
 use quorate_core::backup::{FileState, Now, Outcome, Plan, Reading, Round, Sets, Work};
 use quorate_core::id::{FileId, Slot};
-use quorate_core::reason::Code;
+use quorate_core::reason::{Code, Reason};
 use quorate_link::clock::Clock;
 use tokio::sync::Notify;
 
 use super::Backups;
 use super::file::{FileRequest, NewFile};
+use super::overdue::watched;
 use crate::adapters::Runtime;
 use crate::fault::{Fault, Interrupted};
 use crate::local_backups::repository::listed;
@@ -30,7 +31,16 @@ impl<R: Runtime> Backups<R> {
             if let Some(round) = self.due()
                 && let Some((reading, work)) = Box::pin(self.planned(slot, &round)).await
             {
-                let made = Box::pin(self.make(slot, &round, &reading, work)).await;
+                let hangs = |age_s| {
+                    Reason::new(Code::BackupFailed)
+                        .site(&self.names.site)
+                        .detail(format!("it has hung for {age_s} s"))
+                };
+                let made = Box::pin(self.make(slot, &round, &reading, work));
+                // It has a low priority, and may wait for a busy processor.
+                let made =
+                    watched(&self.local_backups, ("save", round.leader.db_size + (75 << 20)), hangs, made)
+                        .await;
                 // The size of an incremental backup is not known beforehand.
                 if let Err(Interrupted::Fault(Fault { problem: Some(problem), .. })) = &made
                     && problem.code == Code::DiskFull

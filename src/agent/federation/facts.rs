@@ -57,6 +57,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             issuers: peers.issuers(),
             user_roots: runtime.user_roots(),
             untrusted: peers.untrusted(),
+            duplicates: peers.duplicates(),
             autoscaled: runtime.autoscaled(),
             images: runtime.images(),
             // No runtime restores a member of a running cluster.

@@ -10,6 +10,7 @@ use quorate_core::federation::member::Origin;
 use quorate_core::federation::observed::Version;
 use quorate_core::id::{PeerUrl, SiteName, Slot, Uid};
 use quorate_core::reason::{Code, Reason};
+use quorate_link::etcd::sampler::LIST_TIMEOUT;
 
 use super::{Federation, Ports, reads};
 use crate::adapters::{Records, Runtime};
@@ -47,6 +48,13 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             }
             Command::Probe(target, ms) => self.spawn(|io| async move {
                 Input::Probed { member: target.member, rtt_us: within(ms, Box::pin(io.etcd.probe(&target))).await }
+            }),
+            Command::Connect(target, ms) => self.spawn(|io| async move {
+                Input::Connected(target.member, within(ms, Box::pin(io.etcd.connect(&target))).await.is_some())
+            }),
+            Command::List(slot) => self.spawn(|io| async move {
+                let list = tokio::time::timeout(LIST_TIMEOUT, io.etcd.list(&slot)).await;
+                Input::Listed(list.ok().flatten().map(|(list, _)| list))
             }),
             Command::Reach(target, ms) => self.spawn(|io| async move {
                 let rtt_us = within(ms, Box::pin(io.etcd.probe(&target))).await;
@@ -88,6 +96,13 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             Command::StepAside(slot, to, ms) => self.spawn(|io| async move {
                 Input::SteppedAside(io.etcd.call(&slot, &Call::MoveLeader(to), ms).await)
             }),
+            Command::TakeOver(leader, to, ms) => {
+                let published = self.controller.other_members().endpoints;
+                self.spawn(|io| async move {
+                    let moved = within(ms, Box::pin(io.etcd.take_over(&leader, &published, to))).await;
+                    Input::SteppedAside(moved.unwrap_or(CallResult::Unknown))
+                });
+            }
             Command::Member(action) => {
                 let local_backups = self.local_backups.clone();
                 self.spawn(|io| async move {
@@ -209,7 +224,10 @@ async fn act(
             if !defragment && Box::pin(runtime.replace_supervisor(&slot)).await? {
                 return Ok(());
             }
-            Box::pin(runtime.supervisors().restart(&slot, id, defragment)).await
+            Box::pin(runtime.supervisors().restart(&slot, id, defragment, 0)).await
+        }
+        Action::RestartStuck(slot, id, still_ms) => {
+            Box::pin(runtime.supervisors().restart(&slot, id, false, still_ms)).await
         }
         Action::Archive(slot, id, reason) => {
             Box::pin(runtime.supervisors().stop(&slot, id, Some(reason))).await

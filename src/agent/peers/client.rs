@@ -76,6 +76,9 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
     let mut request = tonic::Request::new(hello);
     request.set_timeout(super::CALL_TIMEOUT);
     let reply = client.hello(request).await?.into_inner();
+    mesh.boots(peer, |boots| {
+        boots.answered(reply.envelope.map(|envelope| envelope.boot_id).unwrap_or_default());
+    });
     mesh.contacts.connected(peer, &reply.version);
     mesh.greeted(peer, &reply.client_root);
     tracing::info!(peer = %peer, version = reply.version, "connected to the peer");

@@ -5,6 +5,7 @@ mod client;
 mod contact;
 mod copies;
 pub mod directory;
+mod duplicates;
 mod envelope;
 mod issuers;
 mod links;
@@ -116,6 +117,7 @@ pub struct Mesh {
     rotator: OnceLock<Weak<dyn roots::RootsFollower>>,
     highest: Mutex<BTreeMap<SiteName, u32>>,
     contacts: contact::Contacts,
+    boots: Mutex<BTreeMap<SiteName, quorate_core::boots::Boots>>,
     memory: PathBuf,
     refusals: Repeats,
     /// Whether some records are not read yet.
@@ -196,6 +198,7 @@ impl Mesh {
             distances: Mutex::default(),
             highest: Mutex::new(highest.unwrap_or_default()),
             contacts: contact::Contacts::default(),
+            boots: Mutex::default(),
             memory,
             refusals: Repeats::default(),
             opening: AtomicBool::new(false),

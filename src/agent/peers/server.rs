@@ -1,5 +1,6 @@
 //! gRPC server for other agents.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,8 +9,8 @@ use quorate_api::document::{self, format};
 use quorate_api::peer::peer_server::{Peer, PeerServer};
 use quorate_api::peer::sync_message::Message as Body;
 use quorate_api::peer::{
-    Document, HelloReply, HelloRequest, KeepPart, Ping, Pong, ReachReply, ReachRequest, SyncMessage,
-    ViewUpdate,
+    Document, Envelope, HelloReply, HelloRequest, KeepPart, Ping, Pong, ReachReply, ReachRequest,
+    SyncMessage, ViewUpdate,
 };
 use quorate_core::controller::{Input, Question, Reply, Sender};
 use quorate_core::federation::observed::SiteObservation;
@@ -21,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::envelope::{self, Refusal};
+use super::envelope::{self, Checked, Refusal};
 use super::{Mesh, RECEIVED_MAX, ReceivedView, Rpc, copies, questions, removal_notices};
 use crate::handle::Handle;
 use crate::local_backups::standby::StandbyBackups;
@@ -44,7 +45,8 @@ pub fn router(mesh: Arc<Mesh>, standby: Option<StandbyBackups>, shutdown: Shutdo
 }
 
 impl Service {
-    fn certified<T>(&self, request: &Request<T>) -> Result<SiteName, Status> {
+    /// The site of a caller, and its address.
+    fn certified<T>(&self, request: &Request<T>) -> Result<(SiteName, IpAddr), Status> {
         let peer = request.extensions().get::<PeerIdentity>();
         let site = envelope::certified(&self.mesh, peer).map_err(|refusal| {
             let source = peer.map(|peer| peer.source.to_string()).unwrap_or_default();
@@ -53,7 +55,20 @@ impl Service {
         if let Some(peer) = peer {
             self.mesh.contacts.presented(&site, peer.not_after);
         }
-        Ok(site)
+        Ok((site, peer.map_or_else(|| Ipv4Addr::UNSPECIFIED.into(), |peer| peer.source.ip())))
+    }
+
+    /// Checks the caller and the envelope of a single call.
+    fn sender<T>(
+        &self,
+        request: &Request<T>,
+        envelope: Option<&Envelope>,
+    ) -> Result<(SiteName, Checked), Status> {
+        let (site, from) = self.certified(request)?;
+        let checked = envelope::check(&self.mesh, &site, envelope);
+        let checked = checked.and_then(|checked| self.mesh.admit(&site, from, envelope).map(|_| checked));
+        let checked = checked.map_err(|refusal| self.refused(site.as_str(), &refusal))?;
+        Ok((site, checked))
     }
 
     /// Logs the details; the sender receives only the reason.
@@ -68,10 +83,8 @@ impl Service {
         request: Request<Document>,
         question: impl FnOnce(&str, &[u8]) -> Result<Q, document::DocumentError>,
     ) -> Result<(SiteName, FederationKey, Sender, Q), Status> {
-        let site = self.certified(&request)?;
-        let Document { envelope, format, body } = request.into_inner();
-        let checked = envelope::check(&self.mesh, &site, envelope.as_ref())
-            .map_err(|refusal| self.refused(site.as_str(), &refusal))?;
+        let (site, checked) = self.sender(&request, request.get_ref().envelope.as_ref())?;
+        let Document { format, body, .. } = request.into_inner();
         let key = checked.federation.ok_or_else(|| self.not_a_member(&site))?;
         let question = question(&format, &body).map_err(|error| {
             self.mesh.refuse(site.as_str(), "BadDocument", &crate::chain(&error));
@@ -151,9 +164,7 @@ impl Service {
 #[tonic::async_trait]
 impl Peer for Service {
     async fn hello(&self, request: Request<HelloRequest>) -> Result<Response<HelloReply>, Status> {
-        let site = self.certified(&request)?;
-        envelope::check(&self.mesh, &site, request.get_ref().envelope.as_ref())
-            .map_err(|refusal| self.refused(site.as_str(), &refusal))?;
+        let (site, _) = self.sender(&request, request.get_ref().envelope.as_ref())?;
         self.mesh.called_by(&site);
         self.mesh.greeted(&site, &request.get_ref().client_root);
         Ok(Response::new(HelloReply {
@@ -170,7 +181,7 @@ impl Peer for Service {
         &self,
         request: Request<tonic::Streaming<SyncMessage>>,
     ) -> Result<Response<Self::SyncStream>, Status> {
-        let site = self.certified(&request)?;
+        let (site, from) = self.certified(&request)?;
         let mesh = Arc::clone(&self.mesh);
         let mut incoming = request.into_inner();
         let (answers, stream) = mpsc::channel(4);
@@ -184,20 +195,22 @@ impl Peer for Service {
             loop {
                 match incoming.message().await {
                     Ok(Some(SyncMessage { message: Some(message) })) => {
-                        if let Err(refusal) = listen(&mesh, &site, message, &mut last, &answers).await {
+                        if let Err(refusal) = listen(&mesh, (&site, from), message, &mut last, &answers).await
+                        {
                             mesh.refuse(site.as_str(), refusal.reason, &refusal.detail);
                             // After any other violation the rest of the stream is not trusted.
                             if refusal.reason != "NotAMember" {
                                 // The peer may have disconnected already.
                                 let _ = answers.send(Err(Status::permission_denied(refusal.reason))).await;
-                                return;
+                                break;
                             }
                         }
                     }
                     Ok(Some(SyncMessage { message: None })) => {}
-                    Ok(None) | Err(_) => return,
+                    Ok(None) | Err(_) => break,
                 }
             }
+            mesh.boots(&site, |boots| boots.ended(&last.0));
         });
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -223,18 +236,14 @@ impl Peer for Service {
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachReply>, Status> {
-        let site = self.certified(&request)?;
-        let ReachRequest { envelope, address } = request.into_inner();
-        envelope::check(&self.mesh, &site, envelope.as_ref())
-            .map_err(|refusal| self.refused(site.as_str(), &refusal))?;
+        self.sender(&request, request.get_ref().envelope.as_ref())?;
+        let address = request.into_inner().address;
         let error = super::reach::dial(&self.mesh.from, &address).await.err().unwrap_or_default();
         Ok(Response::new(ReachReply { error }))
     }
 
     async fn roots(&self, request: Request<Document>) -> Result<Response<Document>, Status> {
-        let site = self.certified(&request)?;
-        envelope::check(&self.mesh, &site, request.get_ref().envelope.as_ref())
-            .map_err(|refusal| self.refused(site.as_str(), &refusal))?;
+        let (site, _) = self.sender(&request, request.get_ref().envelope.as_ref())?;
         self.mesh.take_roots(&site, request.get_ref()).await.map(Response::new)
     }
 
@@ -273,7 +282,7 @@ fn pong(mesh: &Mesh, seq: u64) -> SyncMessage {
 /// Processes one message of a stream.
 async fn listen(
     mesh: &Mesh,
-    site: &SiteName,
+    (site, from): (&SiteName, IpAddr),
     message: Body,
     last: &mut (Vec<u8>, u64),
     answers: &mpsc::Sender<Result<SyncMessage, Status>>,
@@ -289,6 +298,8 @@ async fn listen(
         let detail = format!("{} after {}", checked.seq, last.1);
         return Err(Refusal { reason: "Replayed", detail });
     }
+    let boot = mesh.admit(site, from, envelope)?;
+    mesh.boots(site, |boots| boots.received(&boot, mesh.clock.now_ms()));
     *last = (checked.boot.clone(), checked.seq);
     mesh.received_at.lock().insert(site.clone(), mesh.clock.now_ms());
     match message {

@@ -100,7 +100,7 @@ pub(super) fn adopt(volume: &Path) -> Option<Running> {
 /// found by the lock that it holds, and recorded as if the agent had started it.
 pub(super) fn working(volume: &Path) -> Option<Running> {
     let identity = Identity::of(Lock::holder(volume)?)?;
-    remember(volume, identity).ok()?;
+    remember(volume, identity);
     Some(Running::Adopted(identity))
 }
 
@@ -119,20 +119,24 @@ pub(super) fn start(executable: &Path, volume: &Path) -> io::Result<Running> {
         .kill_on_drop(false)
         .spawn()?;
     let identity = child.id().and_then(Identity::of).ok_or_else(|| io::Error::other("it ended at once"))?;
-    remember(volume, identity).map_err(io::Error::other)?;
+    remember(volume, identity);
     Ok(Running::Child(Box::new(child), identity))
 }
 
-/// Records which process uses a volume, also again after the volume was emptied.
-pub(super) fn remember(volume: &Path, identity: Identity) -> Result<(), durable::Error> {
-    durable::write(&file(volume), FORMAT, &identity).map(drop)
+/// Records which process uses a volume, also again after the volume was emptied. Without that note a later agent
+/// finds it by its lock.
+pub(super) fn remember(volume: &Path, identity: Identity) {
+    if let Err(error) = durable::write(&file(volume), FORMAT, &identity) {
+        tracing::warn!(error = crate::chain(&error), "cannot record which process is the supervisor");
+    }
 }
 
 /// Ends the supervisor of a volume: SIGTERM, then SIGKILL after `timeout`.
 pub(super) async fn stop(volume: &Path, known: Option<Identity>, timeout: Duration) {
     // The file may have been deleted together with the volume.
     let known = known.filter(|known| known.is_running());
-    let found = known.or_else(|| durable::read::<Identity>(&file(volume), FORMAT).ok().flatten());
+    let found = known.or_else(|| adopt(volume).map(|running| running.identity()));
+    let found = found.or_else(|| Identity::of(Lock::holder(volume)?));
     let Some(identity) = found else { return };
     identity.signal(Signal::TERM);
     let gone = async {

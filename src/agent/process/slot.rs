@@ -85,10 +85,10 @@ fn prepare(shared: &RuntimeState, wanted: &Supervised) -> Result<(), Fault> {
     let path = volume.join(options::FILE);
     durable::write_file(&path, &text, durable::PRIVATE).map_err(|error| Fault::from_error(&error))?;
     let process = shared.processes.lock().get(&wanted.slot).copied();
-    match process.filter(|process| process.is_running()) {
-        Some(process) => child::remember(&volume, process).map_err(|error| Fault::from_error(&error)),
-        None => Ok(()),
+    if let Some(process) = process.filter(|process| process.is_running()) {
+        child::remember(&volume, process);
     }
+    Ok(())
 }
 
 /// The first folder on PATH with an etcd.

@@ -316,14 +316,16 @@ impl Supervisors {
         self.client(slot)?.vouch(request).await.map(drop).map_err(|status| refused(&status))
     }
 
-    /// Restarts a running etcd with the options that it has; returns once it is started.
+    /// Restarts a running etcd with the options that it has; returns once it is started. With `still_ms` it is
+    /// killed, unless it serves a read or has written within that time.
     pub async fn restart(
         &self,
         slot: &Slot,
         incarnation: IncarnationId,
         defragment: bool,
+        still_ms: u64,
     ) -> Result<(), Fault> {
-        let request = RestartRequest { incarnation: incarnation.to_string(), defragment };
+        let request = RestartRequest { incarnation: incarnation.to_string(), defragment, still_ms };
         self.client(slot)?.restart(request).await.map(drop).map_err(|status| refused(&status))
     }
 

@@ -57,7 +57,7 @@ struct File {
     #[serde(rename = "peerCIDRs")]
     peer_cidrs: Option<Vec<String>>,
     /// How long a better choice must persist before it is applied: other timers for etcd that fit the round-trip times
-    /// better, or a leader that is nearer to a majority of the voters. A whole number with `s`, `m` or `h`, at least
+    /// better, or a leader that is preferred or nearer to a majority. A whole number with `s`, `m` or `h`, at least
     /// `10s`. Default: `10m`.
     /// A change requires a restart of the agent; members keep running.
     placement_after: Option<String>,

@@ -98,6 +98,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         update,
         maintenance,
         hibernate,
+        leader,
         etcd,
         allow_single_voter,
         bootstrap,
@@ -116,6 +117,7 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         update: update.clone(),
         maintenance: maintenance.clone(),
         hibernate: *hibernate,
+        leader: leader.clone(),
         etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {

@@ -18,7 +18,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::{CustomResource, CustomResourceExt as _};
 use quorate_core::federation::source::BootstrapSource;
 use quorate_core::federation::spec::{
-    AdoptMode, BackupSpec, EtcdSettings, MaintenanceSpec, RestoreMode, Survive, UpdateSpec,
+    AdoptMode, BackupSpec, EtcdSettings, LeaderSpec, MaintenanceSpec, RestoreMode, Survive, UpdateSpec,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -93,6 +93,9 @@ pub struct FederatedEtcdSpec {
     /// Stops all members after a verified backup. Their volumes stay, and they start again when this is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hibernate: Option<bool>,
+    /// Where the raft leader should be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<LeaderSpec>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules::timers()), transform = rules::of_etcd)]

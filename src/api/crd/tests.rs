@@ -20,6 +20,7 @@ fn full() -> Value {
         "update": {"pause": true, "soakSeconds": 5, "allowDowngrade": true},
         "version": "3.6",
         "hibernate": false,
+        "leader": {"prefer": ["east"]},
         "maintenance": {"defragmentation": "Off", "windows": [{"start": "0 2 * * sat", "hours": 4, "timeZone": "Europe/Berlin"}]},
         "etcd": {
             "quotaBytes": 1, "heartbeatMs": 100, "electionMs": 1000, "autoCompactionMode": "periodic",

@@ -1,5 +1,7 @@
 //! `quorate status`.
 
+mod past;
+
 use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
@@ -133,7 +135,7 @@ fn health(status: &Status) -> Health {
         Health::NotBootstrapped
     } else if !status.holds(ConditionType::Quorate) {
         Health::NoQuorum
-    } else if status.arithmetic.margin <= 0 && status.arithmetic.voters > 1 {
+    } else if status.arithmetic.can_lose_members == 0 && status.arithmetic.voters > 1 {
         Health::AtLimit
     } else {
         Health::Healthy
@@ -183,6 +185,18 @@ fn headline(status: &Status) -> String {
         }
         Health::NoQuorum if now.margin >= 0 => format!("NO LEADER: {voters}"),
         Health::NoQuorum => format!("NO QUORUM: {voters}{missing}"),
+        // Its member may be alive, so the fault tolerance is not known.
+        Health::AtLimit | Health::Healthy if let Some(site) = absent_agent(status) => {
+            format!(
+                "QUORATE: the etcd has a quorum, and the agent of {site} does not answer{}",
+                dangers(status)
+            )
+        }
+        Health::AtLimit if now.margin > 0 => {
+            format!(
+                "QUORATE, NO FAULT TOLERANCE LEFT: {voters}, but a link is cut; one more failure may stop writes"
+            )
+        }
         Health::AtLimit => {
             format!("QUORATE, NO FAULT TOLERANCE LEFT: {voters}; one more failure stops writes{missing}")
         }
@@ -193,6 +207,13 @@ fn headline(status: &Status) -> String {
             format!("QUORATE: {voters}{missing}{}", dangers(status))
         }
     }
+}
+
+/// The site of the leader, if only its agent is missing.
+fn absent_agent(status: &Status) -> Option<&str> {
+    let reason = status.reason.as_ref().filter(|reason| reason.code == Code::ExecutorUnavailable)?;
+    let site = reason.site.as_ref()?.as_str();
+    status.members.iter().all(|m| m.state == "alive" || m.site == site).then_some(site)
 }
 
 /// Whether a site cannot tell, for this reason, if the etcd exists.
@@ -227,7 +248,7 @@ fn unreachable(status: &Status) -> Vec<&str> {
 fn overview(all: &[Status], wide: bool) -> String {
     let mut all: Vec<&Status> = all.iter().collect();
     // Federations that need attention come first.
-    all.sort_by_key(|status| (health(status), full_name(status)));
+    all.sort_by_key(|status| (health(status), status.warnings.is_empty(), full_name(status)));
     let mut headings = vec!["FEDERATION", "QUORATE", "VOTERS", "TOLERATES", "LEADER", "EPOCH", "REASON"];
     if wide {
         headings.extend(["SITES", "DECISION"]);
@@ -268,8 +289,15 @@ fn not_isolated(all: &[Status]) -> String {
 }
 
 fn reason_word(status: &Status) -> String {
+    let warning = status.warnings.first().map(|warning| warning.reason.clone());
     let ready = found(status, ConditionType::Ready).map(|condition| condition.reason.clone());
-    status.reason.as_ref().map(|reason| reason.code.name().to_owned()).or(ready).unwrap_or_default()
+    status
+        .reason
+        .as_ref()
+        .map(|reason| reason.code.name().to_owned())
+        .or(warning)
+        .or(ready)
+        .unwrap_or_default()
 }
 
 fn tolerates_short(status: &Status) -> String {
@@ -290,15 +318,18 @@ fn tolerates_short(status: &Status) -> String {
 pub fn detail(status: &Status, wide: bool) -> String {
     let mut text = format!("{}: {}\n", full_name(status), headline(status));
     text.push_str(&tolerates(status));
+    text.push_str(&past::leader(status, wide));
     text.push_str(&backup(status));
     if let Some(message) = status.isolation.as_ref().and_then(|isolation| isolation.message.as_ref()) {
         text.push_str(&field("isolation", message));
     }
     text.push_str(&next(status));
+    text.push_str(&past::warnings(status));
     text.push_str(&problems(status));
     if !status.members.is_empty() {
         text.push('\n');
         text.push_str(&members(status, wide));
+        text.push_str(&past::restarts(status));
     }
     // The bootstrap waits for sites.
     if (wide || status.members.is_empty()) && !status.sites.is_empty() {
@@ -362,7 +393,12 @@ fn backup(status: &Status) -> String {
     };
     let age = status.backup.saved_at.map(|at| Clock::unix_seconds().saturating_sub(at));
     let age = age.map(|seconds| format!(" ({seconds} s ago)")).unwrap_or_default();
-    field("backup", &format!("up to revision {revision}{age}, at {}", status.backup.sites.join(", ")))
+    let stored = status
+        .backup
+        .store_revision
+        .map(|stored| format!("; the store has revision {stored}"))
+        .unwrap_or_default();
+    field("backup", &format!("up to revision {revision}{age}, at {}{stored}", status.backup.sites.join(", ")))
         + &unreachable
         + &status.backup.moving.as_ref().map(|moving| field("store", &moving.to_string())).unwrap_or_default()
 }
@@ -457,7 +493,10 @@ fn problems(status: &Status) -> String {
         let reported = status.reason.as_ref().is_some_and(|reason| condition.message == reason.to_string());
         let above = matches!(
             condition.kind,
-            ConditionType::Ready | ConditionType::Quorate | ConditionType::Progressing
+            ConditionType::Ready
+                | ConditionType::Quorate
+                | ConditionType::Progressing
+                | ConditionType::Degraded
         );
         // Without quorum there is nothing left to be at risk.
         let past = condition.kind == ConditionType::QuorumAtRisk && health(status) == Health::NoQuorum;
@@ -498,6 +537,7 @@ pub(super) fn members(status: &Status, wide: bool) -> String {
         let role = if member.leader { "leader".to_owned() } else { member.role.clone() };
         let state = match &member.reason {
             Some(reason) => format!("{} ({reason})", member.state),
+            None if member.slow => format!("{} (slow disk)", member.state),
             None => member.state.clone(),
         };
         let size = if member.db_size == 0 { String::new() } else { bytes(member.db_size) };

@@ -146,6 +146,8 @@ pub(super) struct Saver {
     unsupplied: BTreeMap<SiteName, u64>,
     full: Failures,
     changes: Failures,
+    /// How many sets in a row could not be continued until their successor was due.
+    pub(super) cut_short: u32,
 }
 
 impl Saver {
@@ -215,6 +217,10 @@ impl BackupState {
                 || schedule.full_due(uid, set.head.file.made_s, now.unix_s)
                 || (job.rejected && now.ms >= saver.rejected_until_ms)
         });
+        // Another site has made the full snapshot that has failed here.
+        if !full && !saver.making_full {
+            saver.full.text = None;
+        }
         let full = full && (!leader.sealing || requested || continued.is_none());
         let full = full && saver.may_replace(requested || wanted.is_some(), now.ms);
         let due = match continued {
@@ -316,6 +322,8 @@ impl BackupState {
                 if full {
                     saver.full = Failures::default();
                     saver.replacing.begin(now_ms);
+                    let closed = round.set().is_some_and(|set| saver.closed == Some(set.head.set));
+                    saver.cut_short = if closed { saver.cut_short + 1 } else { 0 };
                     if round.rejected {
                         saver.rejected_until_ms = now_ms + REPLACE_MS;
                     }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use super::saver::Saver;
 use super::{Copies, MissingKey, Moving, Set, Sets, Staged, Survey, Wanted, Work, history};
 use crate::id::{Epoch, FileId, Revision, SiteName, Uid};
@@ -41,7 +43,14 @@ pub struct BackupState {
     pub staged: Option<Box<Staged>>,
     /// A private key that is missing here.
     pub missing_key: Option<Box<MissingKey>>,
+    /// The revision up to which the store has backups.
+    pub stored: Option<Revision>,
+    /// Why nothing is deleted in the store.
+    pub unpruned: Option<SmolStr>,
 }
+
+/// So many full snapshots in a row outside the schedule are reported.
+const CUT_SHORT: u32 = 3;
 
 impl BackupState {
     /// Those of a site, before it knows a uid.
@@ -64,6 +73,8 @@ impl BackupState {
             labelled: false,
             staged: None,
             missing_key: None,
+            stored: None,
+            unpruned: None,
         }
     }
 
@@ -84,6 +95,7 @@ impl BackupState {
             };
         }
         (self.saver, self.moving, self.labelled) = (Saver::default(), None, false);
+        (self.stored, self.unpruned) = (None, None);
         self.problems.clear();
         self.standbys.clear();
     }
@@ -203,6 +215,11 @@ impl BackupState {
             covers: self.saver.served,
             served: newest.and_then(|set| set.head.served),
             gathered: self.gathered,
+            stored: self.stored,
+            costly: self.unpruned.clone().or_else(|| {
+                let text = "incremental backups cannot continue, so full snapshots are made again and again";
+                (self.saver.cut_short >= CUT_SHORT).then(|| SmolStr::new_static(text))
+            }),
             staged: self.staged.clone(),
             missing_key: self.missing_key.clone(),
             nodes: (nodes < self.standbys.len()).then(|| u8::try_from(nodes + 1).unwrap_or(u8::MAX)),

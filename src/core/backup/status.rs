@@ -4,12 +4,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::job::SITES;
-use super::{Copies, Moving, Wanted};
+use super::{Copies, Moving, Wanted, maker};
 use crate::federation::status::{BackupStatus, UnreachableBackup};
 use crate::federation::view::{SiteView, View};
 use crate::id::{Revision, SiteName};
 use crate::membership::hibernation;
 use crate::reason::{Code, Reason};
+
+/// Why a reachable site without a problem holds no backup yet.
+pub const ON_ITS_WAY: &str = "it is on its way";
 
 /// The last report of a site, unless it is about another federation of this name.
 fn report<'a>(view: &View, site: &'a SiteView) -> Option<&'a Copies> {
@@ -128,13 +131,18 @@ pub fn status(view: &View) -> BackupStatus {
         enabled: reports(view).next().is_some(),
         moving: moving(view).cloned().map(Box::new),
         unreachable: unreachable.collect(),
+        store_revision: reachable(view).filter_map(|(_, copies)| copies.stored?.0.try_into().ok()).max(),
         ..BackupStatus::default()
     };
     let Some(newest) = newest(view) else { return status };
     let holds = |copies: &Copies| {
         copies.chain == newest.chain && (copies.last > copies.full || newest.last == newest.full)
     };
-    let mut held: Vec<_> = counted(view).filter(|(_, copies)| holds(copies)).collect();
+    // A site that cannot store anything would hide every later backup.
+    let is_stuck =
+        |site, copies: &Copies| copies.last < newest.last && view.reachable(site).is_some_and(maker::fails);
+    let mut held: Vec<_> =
+        counted(view).filter(|(site, copies)| holds(copies) && !is_stuck(*site, copies)).collect();
     held.sort_by_key(|(_, copies)| Reverse(copies.last));
     if let Some((_, common)) = held.get(view.sites.len().clamp(1, SITES) - 1).or_else(|| held.last()) {
         let sites = held.iter().filter(|(_, copies)| copies.last >= common.last);
@@ -169,7 +177,7 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
         let missing = missing.min_by_key(|site| site.reachable());
         let why = match missing.filter(|site| !site.reachable()).map(|site| (site.age_ms, minutes(site) / 60))
         {
-            None => "it is on its way".to_owned(),
+            None => ON_ITS_WAY.to_owned(),
             Some((None, _)) => "the site is unreachable".to_owned(),
             Some((_, 0)) => {
                 "the site is unreachable, and its last report is less than a minute old".to_owned()

@@ -57,6 +57,10 @@ pub enum Command {
     Sample(Vec<Slot>, Option<Box<AdoptSpec>>),
     /// Probes the peer port of a member, for at most so many ms: `Probed`.
     Probe(Box<Target>, u64),
+    /// Opens a new connection to it, for at most so many ms: `Connected`.
+    Connect(Box<Target>, u64),
+    /// Reads the linearizable member list at a local follower: `Listed`.
+    List(Slot),
     /// Probes the peer port at the URL to which the member moves: `Reached`.
     Reach(Box<Target>, u64),
     /// Gets the hashes of two members' data: `Compared`.
@@ -88,6 +92,8 @@ pub enum Command {
     },
     /// Moves leadership away from a local member, with a deadline in ms: `SteppedAside`.
     StepAside(Slot, MemberId, u64),
+    /// Asks the leader at another site to hand over to a local member, with a deadline in ms: `SteppedAside`.
+    TakeOver(Box<Target>, MemberId, u64),
     /// Changes a local member; one action at a time: `Acted`.
     Member(Action),
     /// Tells a supervisor how far the agents have seen an incarnation (rule I5): `Vouched`.
@@ -163,6 +169,8 @@ pub enum Action {
         /// It defragments its database before it serves.
         defragment: bool,
     },
+    /// Kills an etcd and starts it again, unless it serves a read or has changed its files within so many ms (rule I28).
+    RestartStuck(Slot, IncarnationId, u64),
     /// Stops an incarnation and archives its directory, with the reason.
     Archive(Slot, IncarnationId, &'static str),
     /// Stops the etcd of an incarnation, and reads its directory.

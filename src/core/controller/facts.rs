@@ -58,6 +58,8 @@ pub struct Facts {
     pub user_roots: Option<String>,
     /// Agents of the mesh that answer with CA roots that this site does not trust.
     pub untrusted: Vec<Reason>,
+    /// The sites of the mesh as which two agents run.
+    pub duplicates: Vec<Reason>,
     /// The host only starts an eviction that is permitted already.
     pub autoscaled: bool,
     /// etcd's program comes with the image of the supervisor: a grant for another version replaces both, and has to be

@@ -79,6 +79,10 @@ pub enum Input {
         /// The round-trip time, if the expected member answered.
         rtt_us: Option<u32>,
     },
+    /// Of `Connect`: whether it succeeded.
+    Connected(MemberId, bool),
+    /// Of `List`.
+    Listed(Option<MemberList>),
     /// Of `Reach`.
     Reached {
         /// The member.
@@ -106,7 +110,7 @@ pub enum Input {
     Leader(Option<ListedMember>),
     /// Of `Call`.
     Called(CallResult),
-    /// Of `StepAside`.
+    /// Of `StepAside` and `TakeOver`.
     SteppedAside(CallResult),
     /// Of `Member`.
     Acted(Result<(), Failure>),

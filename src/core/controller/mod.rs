@@ -271,6 +271,10 @@ impl Controller {
             Input::Sampled(sampled) => return self.sampled(*sampled),
             Input::SupervisorSample(sampled) => return self.take_supervisor_sample(*sampled),
             Input::Probed { member, rtt_us } => return self.probed(member, rtt_us),
+            Input::Connected(member, connected) => {
+                return self.observer.links.connected(member, connected, self.now);
+            }
+            Input::Listed(list) => self.witnessed(list.as_ref()),
             Input::Replied { round, site, reply } => {
                 return self.rounds.replied(round, site, reply, self.now);
             }
@@ -395,6 +399,7 @@ impl Controller {
             && !self.specs.wanting()
             && !self.awaits_roots()
             && !self.vouching.waits()
+            && !self.repairing.watches(self.now)
             && !self.is_active()
             && env.backups() == self.facts.backups
     }

@@ -40,7 +40,7 @@ fn host() -> Host {
     };
     Host {
         state_dir: "/state".into(),
-        disk: Some(Disk { total: 100 << 30, free: 50 << 30 }),
+        disk: Some(Disk { total: 100 << 30, free: 50 << 30, free_inodes: None }),
         fsync_us: vec![800, 900, 1_500],
         certificates: vec![file("agent.crt", false), file("agent-ca.crt", true)],
         etcds: vec![Binary { path: "/opt/etcd/etcd".into(), version: Some("3.6.16".to_owned()) }],
@@ -126,11 +126,15 @@ fn certificates_are_judged_by_what_is_left_of_them() {
 
 #[test]
 fn disks_are_judged_by_room_and_by_the_time_of_a_synced_write() {
-    let low = only(&examined(|_, host| host.disk = Some(Disk { total: 100 << 30, free: 900 << 20 })));
+    let low = only(&examined(|_, host| {
+        host.disk = Some(Disk { total: 100 << 30, free: 900 << 20, free_inodes: None });
+    }));
     assert_eq!(low, "Warning disk /state: 900 MiB of 102400 MiB are free");
     assert!(
-        only(&examined(|_, host| host.disk = Some(Disk { total: 1 << 30, free: 9 << 20 })))
-            .starts_with("Error")
+        only(
+            &examined(|_, host| host.disk = Some(Disk { total: 1 << 30, free: 9 << 20, free_inodes: None }))
+        )
+        .starts_with("Error")
     );
     assert_eq!(
         only(&examined(|_, host| host.fsync_us = vec![900, 12_340, 90_000])),

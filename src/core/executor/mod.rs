@@ -91,11 +91,6 @@ impl Executor {
         self.intent.as_ref()
     }
 
-    /// The observation on which that intent was judged.
-    pub fn judged_on(&self) -> Option<&View> {
-        self.observed.as_ref().map(|observed| &observed.view)
-    }
-
     /// Whether the proposal cannot close the pending intents without this site, whatever the other `asked` ones attest.
     pub fn needs_attestation(&self, site: &SiteName, asked: &[SiteName]) -> bool {
         let others: Vec<_> =

@@ -78,6 +78,12 @@ pub struct Copies {
     /// On how many nodes its volumes with copies are, if some share one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<u8>,
+    /// The revision up to which the store has backups, if this site supplies it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored: Option<Revision>,
+    /// The costly way to which the backups have fallen back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub costly: Option<SmolStr>,
 }
 
 /// The result of a site's attempt to prepare the data that a spec names.

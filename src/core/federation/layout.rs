@@ -103,12 +103,11 @@ fn names(spec: &Spec, errors: &mut Vec<SpecError>) {
             }
         }
     }
-    for (i, site) in spec.skip_clusters().iter().enumerate() {
-        if !spec.has_site(site) {
-            errors.push(error(
-                format!("spec.bootstrap.skipClusters[{i}]"),
-                format!("{site:?} is not one of spec.clusters"),
-            ));
+    for (path, sites) in
+        [("bootstrap.skipClusters", spec.skip_clusters()), ("leader.prefer", spec.preferred_leaders())]
+    {
+        for (i, site) in sites.iter().enumerate().filter(|(_, site)| !spec.has_site(site)) {
+            errors.push(error(format!("spec.{path}[{i}]"), format!("{site:?} is not one of spec.clusters")));
         }
     }
 }

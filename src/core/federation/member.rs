@@ -290,6 +290,35 @@ pub struct VolumeUse {
     /// When this supervisor last started etcd with a defragmentation, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragmented_s: Option<u64>,
+    /// How long a recent sync of etcd's log takes, ms: at least 10, and within a third. None without enough syncs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync_ms: Option<u32>,
+}
+
+/// What has gone wrong with the etcd of an incarnation, and what is about to.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// How often it has ended without a plan.
+    pub exits: u32,
+    /// When it did the last few times, in seconds since 1970; for display.
+    pub exited_s: Vec<u64>,
+    /// Why it did last.
+    pub cause: SmolStr,
+    /// A limit of its host that it has nearly reached.
+    pub limit: Option<SmolStr>,
+}
+
+impl Health {
+    /// So many times are kept.
+    pub const TIMES: usize = 3;
+
+    /// Counts an exit.
+    pub fn exited(&mut self, unix_s: u64, cause: &str) {
+        (self.exits, self.cause) = (self.exits.saturating_add(1), cause.into());
+        self.exited_s.push(unix_s);
+        self.exited_s.drain(..self.exited_s.len().saturating_sub(Self::TIMES));
+    }
 }
 
 /// What a supervisor reports to its agent.
@@ -329,6 +358,9 @@ pub struct MemberReport {
     /// It is about to restart etcd on its directory, and waits briefly for the marks that agents have seen (rule I5).
     #[serde(default)]
     pub asks: bool,
+    /// None from a supervisor that would restart a stuck etcd without checking that it is stuck.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Box<Health>>,
 }
 
 impl MemberReport {
@@ -349,6 +381,7 @@ impl MemberReport {
             left: None,
             blocked: None,
             asks: false,
+            health: None,
         }
     }
 }

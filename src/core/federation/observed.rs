@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 
 use crate::federation::copies::Copies;
 use crate::federation::hibernation::Hibernation;
-use crate::federation::member::{EtcdOptions, IncarnationState, Left, Mark, Process, VolumeUse};
+use crate::federation::member::{EtcdOptions, Health, IncarnationState, Left, Mark, Process, VolumeUse};
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, Seq, SiteName,
     Slot, Term, Uid,
@@ -163,6 +163,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// The leader through which it has served a linearizable read: `/readyz` of a voter includes one.
+    pub fn reads_through(&self) -> Option<MemberId> {
+        self.leader.filter(|_| self.ready && !self.learner)
+    }
+
     /// All alarms of the cluster, as this member knows them. One without details counts as one that permits no step.
     pub fn alarms(&self) -> impl Iterator<Item = Alarm> {
         let unnamed = self.alarm && self.alarms.is_empty();
@@ -212,6 +217,7 @@ pub struct Sample {
 
 /// A local member of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is one independent fact on the wire")]
 pub struct LocalMember {
     /// Its slot.
     pub slot: Slot,
@@ -245,6 +251,12 @@ pub struct LocalMember {
     pub status: Option<Status>,
     /// Its certificates are valid for more than 24 h, or a quarter of their lifetime if that is less (rule I9).
     pub certificates_good: bool,
+    /// Its exits, and the limits of its host; none if there is nothing to report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Box<Health>>,
+    /// It has served no linearizable read for ten election timeouts, and has made no progress (rule I28).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stuck: bool,
 }
 
 /// A slot that its agent is ready to fill: endpoints, certificates and volume exist.
@@ -276,6 +288,26 @@ pub struct Link {
     /// while the cluster is idle, but not for a step (rule I13).
     #[serde(default)]
     pub stale: bool,
+    /// The last attempt to open a new connection has failed, while an old one works.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_new: bool,
+    /// Set while the link fails again and again, or is often late.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreliable: Option<Unreliable>,
+}
+
+/// How many of the last [`Unreliable::OF`] probes of a link went wrong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unreliable {
+    /// Those without an answer.
+    pub lost: u8,
+    /// Those whose answer was late.
+    pub late: u8,
+}
+
+impl Unreliable {
+    /// The number of probes that count.
+    pub const OF: u32 = u64::BITS;
 }
 
 /// This agent's own probe of the URL that a voter is about to get: TLS with the certificate of its slot, and the id of
@@ -466,6 +498,15 @@ pub struct SiteObservation {
     /// It moved leadership to this member, away from this term: the leader change that follows is planned (rule I13).
     #[serde(default)]
     pub moved: Option<(MemberId, Term)>,
+    /// The name of the [`Cause`](crate::membership::placement::Cause), if that move was to a better voter (rule I27).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_for: Option<SmolStr>,
+    /// The sites that are unreachable from here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<SiteName>,
+    /// Why the step that it executes fails again and again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing: Option<Box<Reason>>,
     /// Its last planned leader change after which no restart token was out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Handover>,
@@ -632,6 +673,9 @@ impl SiteObservation {
             seen: Vec::new(),
             held_up: None,
             moved: None,
+            moved_for: None,
+            unreachable: Vec::new(),
+            failing: None,
             handover: None,
             blocked: Vec::new(),
             paused: false,
@@ -647,6 +691,17 @@ impl SiteObservation {
             admission: None,
             sponsor: None,
         }
+    }
+
+    /// The local members that have served a linearizable read. Nothing asks an external one for that.
+    pub fn witnesses(&self) -> impl Iterator<Item = &Status> {
+        let own = self.members.iter().filter(|m| !m.slot.is_external());
+        own.filter_map(|m| m.status.as_ref()).filter(|status| status.reads_through().is_some())
+    }
+
+    /// Whether a local member proves that its etcd has a quorum.
+    pub fn serves(&self) -> bool {
+        self.leader.is_some() || self.witnesses().next().is_some()
     }
 
     /// The link row to a member.

@@ -40,6 +40,9 @@ pub struct Spec {
     /// Stops all members after a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hibernate: Option<bool>,
+    /// Where the raft leader should be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<LeaderSpec>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSettings>,
@@ -93,6 +96,17 @@ pub enum Survive {
     Zone,
     /// Any one cluster.
     Cluster,
+}
+
+/// Where the raft leader should be.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
+pub struct LeaderSpec {
+    /// The clusters with most writers, the best first. A voter there leads unless it has a fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Vec<String>>", length(max = 16), extend("x-kubernetes-list-type" = "atomic"))]
+    pub prefer: Option<Vec<SiteName>>,
 }
 
 /// How another version reaches the members.
@@ -525,6 +539,11 @@ impl Spec {
     /// What happens to the external members.
     pub fn adopt_mode(&self) -> AdoptMode {
         self.adopt.as_ref().and_then(|adopt| adopt.mode).unwrap_or_default()
+    }
+
+    /// The sites at which the leader should be, the best first.
+    pub fn preferred_leaders(&self) -> &[SiteName] {
+        self.leader.as_ref().and_then(|leader| leader.prefer.as_deref()).unwrap_or_default()
     }
 
     /// Whether all members are to be stopped.

@@ -18,7 +18,7 @@ pub struct ArithmeticStatus {
     pub quorum: usize,
     /// `alive` minus `quorum`. If it is negative, writes have stopped.
     pub margin: i64,
-    /// How many more members can fail without stopping writes.
+    /// How many more members can fail without stopping writes, over the links that work.
     #[schemars(extend("format" = "int32"))]
     pub can_lose_members: usize,
     /// Zones whose loss now would not stop writes.
@@ -82,6 +82,64 @@ pub struct MemberStatus {
     pub version: String,
     /// Whether it is the raft leader.
     pub leader: bool,
+    /// Its disk is much slower than that of another voter.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub slow: bool,
+    /// The exits of its etcd that were not planned; absent if there was none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<Box<RestartsStatus>>,
+}
+
+/// The exits of an etcd that were not planned.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RestartsStatus {
+    /// How many there have been on this data directory.
+    #[schemars(extend("format" = "int32"))]
+    pub count: u32,
+    /// When the last one was, in seconds since 1970.
+    #[schemars(extend("format" = "int64"))]
+    pub last_at: u64,
+    /// The cause of the last one.
+    pub last_cause: String,
+}
+
+/// Why the leader leads.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LeadershipStatus {
+    /// How it became the leader, and why a better or preferred voter does not lead yet.
+    pub message: String,
+    /// The last changes that this agent has seen since its start, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub changes: Vec<LeaderChangeStatus>,
+}
+
+/// One change of the leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LeaderChangeStatus {
+    /// When it was seen, in seconds since 1970.
+    #[schemars(extend("format" = "int64"))]
+    pub at: u64,
+    /// The name of the new leader, or its id if it is no member any more.
+    pub member: String,
+    /// `LeaderDown` or `Election`; `Planned` for a restart or a removal; or in what the new leader was better: `Reach`,
+    /// `Agent`, `Backups`, `Disk`, `Preferred` or `Distance`.
+    pub reason: String,
+}
+
+/// Something that works badly, or is about to fail.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Warning {
+    /// The reason code, for `quorate explain`.
+    pub reason: String,
+    /// What is wrong, and where.
+    pub message: String,
+    /// What helps.
+    pub remedy: String,
 }
 
 /// A hibernation at this site.
@@ -184,6 +242,10 @@ pub struct BackupStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub sites: Vec<String>,
+    /// `spec.backup.store` has a backup up to this revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int64"))]
+    pub store_revision: Option<u64>,
     /// The copy of `spec.backup.previousStore`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<Box<Moving>>,

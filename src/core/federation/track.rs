@@ -4,8 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use smol_str::SmolStr;
+
 use crate::federation::commits::{Arrears, Commits};
 use crate::federation::layout::default_zone;
+use crate::federation::leaders::Leaders;
 use crate::federation::member::{IncarnationState, Mark, Process};
 use crate::federation::observed::{
     Alarm, LeaderClaim, Link, ListedMember, LocalMember, MemberList, Seen, SiteObservation, Status,
@@ -13,18 +16,14 @@ use crate::federation::observed::{
 use crate::federation::view::{
     Desired, LearnerTrack, Liveness, MAX_LAG, MemberView, REACHABLE_MS, SiteView, Space, View,
 };
+use crate::federation::witness;
 use crate::id::{
     ClusterId, Epoch, FederationKey, IncarnationId, MemberId, PeerUrl, Seq, SiteName, Slot, Term, Uid,
 };
 use crate::intent::HeldIntent;
+use crate::lasting::Lasting;
+use crate::membership::placement::{self, Cause};
 use crate::reason::Code;
-
-/// Window of rule I13 for unplanned leader changes.
-const LEADER_WINDOW_MS: u64 = 5 * 60 * 1000;
-
-/// The cause of a leader change may become known only afterwards: a lost site is noticed later than its leader, whose
-/// followers wait for an election timeout, and one that returns immediately has to start its etcd first.
-const EXPLAINED_MS: u64 = 10_000;
 
 /// How long a freed peer URL is remembered. Rule I6 needs 1.1 s, the rest is for operators who read the view.
 const FREED_MS: u64 = 10_000;
@@ -50,16 +49,6 @@ struct Learner {
     progress_at: u64,
 }
 
-/// Leadership moved from `old` to `member` in `term`; before that, it was seen in term `from`.
-#[derive(Debug, Clone, Copy)]
-struct LeaderChange {
-    at: u64,
-    old: MemberId,
-    member: MemberId,
-    from: Term,
-    term: Term,
-}
-
 /// The progress of an incarnation. An index counts once a later Status showed a higher one.
 #[derive(Debug, Clone, Copy, Default)]
 struct Progress {
@@ -76,17 +65,11 @@ pub struct Tracker {
     highest: BTreeMap<SiteName, (Option<Uid>, (Epoch, Seq))>,
     list: Option<MemberList>,
     changed_at: Option<u64>,
-    leader: Option<(MemberId, Term)>,
-    /// The leader's process was seen down after it was seen leading. That explains the next leader change, even if its
-    /// supervisor has restarted it by then.
-    leader_down: bool,
-    leader_changes: Vec<LeaderChange>,
+    leaders: Leaders,
+    /// The voters whose disks are slow.
+    slow: Lasting<MemberId>,
     commits: Commits,
     arrears: Arrears,
-    /// Leadership transfers that executors announced, with the time of receipt.
-    announced: Vec<(MemberId, Term, u64)>,
-    /// The last leadership transfer by the local executor.
-    moved: Option<(MemberId, Term)>,
     /// The progress of incarnations at other sites: the last index, and the last one below a later one.
     marks: BTreeMap<IncarnationId, Progress>,
     learner: Option<Learner>,
@@ -102,6 +85,8 @@ pub struct Tracker {
 pub struct Frame<'a> {
     /// The local clock, ms.
     pub now: u64,
+    /// The wall clock, for display.
+    pub unix_s: u64,
     /// The etcd cluster of this federation, once bootstrapped.
     pub cluster: Option<ClusterId>,
     /// Ids removed so far.
@@ -129,13 +114,10 @@ impl Tracker {
             highest: BTreeMap::new(),
             list: None,
             changed_at: Some(now),
-            leader: None,
-            leader_down: false,
-            leader_changes: Vec::new(),
+            leaders: Leaders::default(),
+            slow: Lasting::default(),
             commits: Commits::default(),
             arrears: Arrears::default(),
-            announced: Vec::new(),
-            moved: None,
             marks: BTreeMap::new(),
             learner: None,
             freed: Vec::new(),
@@ -165,21 +147,10 @@ impl Tracker {
             // This process was suspended. Meanwhile a member may have come and gone, and the list look the same again.
             self.changed_at = Some(now);
         }
-        if let Some((to, term)) = observation.moved
-            && !self.announced.iter().any(|(member, from, _)| (*member, *from) == (to, term))
-        {
-            self.announced.push((to, term, now));
-        }
         if observation.site != self.me {
             self.note_progress(&observation);
         }
-        if let Some((leader, _)) = self.leader {
-            let down = |m: &LocalMember| {
-                m.member == Some(leader) && !matches!(m.process, Process::Running | Process::Unknown)
-            };
-            self.leader_down |= observation.members.iter().any(down);
-        }
-        self.note_leader(&observation, now);
+        self.leaders.receive(&observation, now);
         if let Some(claim) = &observation.leader {
             self.commits.note(claim, true_at);
         }
@@ -233,17 +204,20 @@ impl Tracker {
         self.sites.get(&self.me)?.observation.record.uid
     }
 
-    /// The local executor moves leadership to this member. The change that follows does not count as unplanned, neither
-    /// here nor at sites that receive the announcement.
-    pub fn expect_leader_change(&mut self, to: MemberId, now: u64) {
-        let Some((_, term)) = self.leader else { return };
-        self.moved = Some((to, term));
-        self.announced.push((to, term, now));
+    /// The local agent moves leadership to this member, perhaps because that is a better one.
+    pub fn expect_leader_change(&mut self, to: MemberId, cause: Option<Cause>, now: u64) {
+        self.leaders.expect(to, cause.map(|cause| cause.name().into()), now);
     }
 
-    /// The last leadership transfer by the local executor, for the local observation.
-    pub const fn moved(&self) -> Option<(MemberId, Term)> {
-        self.moved
+    /// The last move of the leadership by the local agent and its cause, for the local observation.
+    pub fn moved(&self) -> (Option<(MemberId, Term)>, Option<SmolStr>) {
+        let (moved, cause) = self.leaders.moved.clone().unzip();
+        (moved, cause.flatten())
+    }
+
+    /// Takes the linearizable list of a local follower, while the agent of the leader reports none.
+    pub fn witness_list(&mut self, list: &MemberList, now: u64) {
+        self.note_list(Some(list), now);
     }
 
     /// What was seen of the other sites, for the local observation.
@@ -321,40 +295,10 @@ impl Tracker {
             .collect()
     }
 
-    fn note_leader(&mut self, observation: &SiteObservation, now: u64) {
-        let Some(claim) = &observation.leader else { return };
-        let newer = self.leader.is_none_or(|(_, term)| claim.term > term);
-        if !newer {
-            return;
-        }
-        if let Some((old, from)) = self.leader
-            && old != claim.member
-            && !self.leader_down
-        {
-            let change = LeaderChange { at: now, old, member: claim.member, from, term: claim.term };
-            self.leader_changes.push(change);
-        }
-        self.leader_down = false;
-        self.leader = Some((claim.member, claim.term));
-    }
-
-    fn unplanned_changes(&self) -> u32 {
-        let planned = |change: &LeaderChange| {
-            let announced =
-                |(to, at): (MemberId, Term)| to == change.member && change.from <= at && at < change.term;
-            self.announced.iter().any(|(to, at, _)| announced((*to, *at)))
-        };
-        let unplanned = self.leader_changes.iter().filter(|change| !planned(change)).count();
-        u32::try_from(unplanned).unwrap_or(u32::MAX)
-    }
-
-    /// Drops the leader changes that the loss of the old leader explains.
     fn explain(&mut self, now: u64) {
-        let changes = std::mem::take(&mut self.leader_changes);
-        let explained = |change: &LeaderChange| {
-            now.saturating_sub(change.at) < EXPLAINED_MS && self.gone(change.old, now)
-        };
-        self.leader_changes = changes.into_iter().filter(|change| !explained(change)).collect();
+        let mut leaders = std::mem::take(&mut self.leaders);
+        leaders.explain(now, |member| self.gone(member, now));
+        self.leaders = leaders;
     }
 
     /// Whether the process or the site of a member is known to be down.
@@ -387,8 +331,11 @@ impl Tracker {
         self.freed.retain(|(_, at)| now.saturating_sub(*at) < FREED_MS);
         self.backing_off.retain(|(_, until)| *until > now);
         self.explain(now);
-        self.leader_changes.retain(|change| now.saturating_sub(change.at) < LEADER_WINDOW_MS);
-        self.announced.retain(|(_, _, at)| now.saturating_sub(*at) < LEADER_WINDOW_MS);
+        self.slow.note(now, placement::slow(&members));
+        let fresh =
+            self.sites.values().filter(|received| now.saturating_sub(received.true_at) < REACHABLE_MS);
+        let reports = fresh.map(|received| &*received.observation).filter(|_| claim.is_none());
+        let witness = witness::newest(reports, frame.cluster);
         if *self.removed != *frame.removed {
             self.removed = Arc::new(frame.removed.clone());
         }
@@ -397,6 +344,9 @@ impl Tracker {
             sites: self.site_views(frame),
             own_leads,
             leader: claim.as_ref().map(|(_, c)| c.member),
+            witness,
+            history: self.leaders.history(now, frame.unix_s),
+            slow: self.slow.held(placement::DISK_MS, now).copied().collect(),
             term: claim.as_ref().map(|(_, c)| c.term).unwrap_or_default(),
             commit: claim.as_ref().map(|(_, c)| c.commit).unwrap_or_default(),
             checks: claim.as_ref().map(|(_, c)| c.checks.clone()).unwrap_or_default(),
@@ -407,7 +357,7 @@ impl Tracker {
             open: self.open_intent(),
             since_change_ms: self.changed_at.map_or(u64::MAX, |at| now.saturating_sub(at)),
             settle_ms: frame.settle_ms,
-            leader_changes: self.unplanned_changes(),
+            leader_changes: self.leaders.unplanned(now),
             freed: self.freed.iter().map(|(url, at)| (url.clone(), now.saturating_sub(*at))).collect(),
             removed: Arc::clone(&self.removed),
             backing_off: self

@@ -7,11 +7,14 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::federation::distance;
+use crate::federation::leaders::LeaderHistory;
 use crate::federation::member::{EtcdOptions, VolumeUse};
 use crate::federation::observed::{Alarm, DataCheck, LocalMember, MemberList, SiteObservation, Version};
 use crate::federation::spec::{AdoptMode, Defragmentation, Override, Spec, UpdateSpec};
+use crate::federation::witness::Witness;
 use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
 use crate::intent::HeldIntent;
+use crate::membership::placement::Cause;
 use crate::reason::{Code, Reason};
 use crate::timing::Timing;
 
@@ -117,6 +120,11 @@ impl MemberView {
         self.slot.as_ref().is_none_or(Slot::is_external)
     }
 
+    /// How long a sync of its log takes, ms.
+    pub fn sync_ms(&self) -> Option<u32> {
+        self.space.volume?.sync_ms
+    }
+
     /// The site that hosts it, or that reports it if it is external.
     pub fn site(&self) -> Option<&SiteName> {
         self.slot.as_ref().map(|slot| &slot.site)
@@ -192,6 +200,9 @@ pub struct Desired {
     /// The voter that would have been the better leader for long enough; see [`crate::membership::placement`].
     #[serde(default)]
     pub leader: Option<MemberId>,
+    /// In what it is better.
+    #[serde(default)]
+    pub leader_cause: Option<Cause>,
     /// Operation deadline, ms (rule I14).
     pub deadline_ms: u64,
     /// The options with which every etcd should run.
@@ -306,8 +317,17 @@ pub struct View {
     pub list: Option<MemberList>,
     /// A local member leads, and a linearizable read succeeded in its term.
     pub own_leads: bool,
-    /// The raft leader.
+    /// The raft leader, if its agent reports a linearizable read.
     pub leader: Option<MemberId>,
+    /// Otherwise the proof of another member that etcd has a quorum.
+    #[serde(default)]
+    pub witness: Option<Witness>,
+    /// The last changes of the leader.
+    #[serde(default)]
+    pub history: LeaderHistory,
+    /// The voters whose disks have been slow for half a minute.
+    #[serde(default)]
+    pub slow: Vec<MemberId>,
     /// The term.
     pub term: Term,
     /// The commit index.
@@ -343,6 +363,11 @@ impl View {
         self.members.iter().filter(|member| !member.learner)
     }
 
+    /// Whether a linearizable read at some member has succeeded.
+    pub const fn has_quorum(&self) -> bool {
+        self.leader.is_some() || self.witness.is_some()
+    }
+
     /// The learners.
     pub fn learners(&self) -> impl Iterator<Item = &MemberView> {
         self.members.iter().filter(|member| member.learner)
@@ -374,6 +399,18 @@ impl View {
     /// The observation of a site, if that is reachable.
     pub fn reachable(&self, name: &SiteName) -> Option<&SiteObservation> {
         self.site(name).filter(|site| site.reachable()).and_then(|site| site.observation.as_deref())
+    }
+
+    /// Whether a site is unreachable from here, and from every site that is reachable.
+    pub fn is_away(&self, site: &SiteName) -> bool {
+        let others = self.sites.iter().filter(|other| other.name != self.me);
+        let mut reports = others.filter_map(|other| self.reachable(&other.name));
+        self.reachable(site).is_none() && reports.all(|report| report.unreachable.contains(site))
+    }
+
+    /// What the site of a member reports about it now.
+    pub fn report(&self, member: &MemberView) -> Option<&LocalMember> {
+        self.reachable(member.site()?)?.members.iter().find(|local| local.member == Some(member.id))
     }
 
     /// The shortest round trip between two sites, microseconds, as far as it was measured.

@@ -113,8 +113,15 @@ fn the_promoted_voter_is_compared_also_after_an_activation() {
 /// The unplanned leader changes that a tracker counts.
 fn changes(tracker: &mut Tracker, now: u64) -> u32 {
     let removed = std::collections::BTreeSet::new();
-    let frame =
-        Frame { now, cluster: None, removed: &removed, desired: None, expected: &[], settle_ms: 5_000 };
+    let frame = Frame {
+        now,
+        unix_s: 1,
+        cluster: None,
+        removed: &removed,
+        desired: None,
+        expected: &[],
+        settle_ms: 5_000,
+    };
     tracker.view(frame).leader_changes
 }
 
@@ -161,6 +168,8 @@ fn planned_moves_of_others_do_not_freeze_and_starved_leaders_do() {
                 ..Status::default()
             }),
             certificates_good: true,
+            health: None,
+            stuck: false,
         });
         o.moved = moved.map(|(to, term)| (MemberId(to), Term(term)));
         o.leader = leads.map(|t| LeaderClaim {

@@ -3,7 +3,9 @@
 use serde::Serialize;
 
 use crate::federation::view::{Desired, Liveness, REACHABLE_MS, View};
-use crate::id::{MemberId, SiteName, ZoneName};
+use crate::federation::witness;
+use crate::id::{MemberId, SiteName, Slot, ZoneName};
+use crate::membership::links;
 use crate::membership::plan::{self, Planned};
 use crate::membership::quorum::{Arithmetic, arithmetic};
 use crate::membership::step::Decision;
@@ -74,7 +76,8 @@ pub struct Second {
 /// # Errors
 /// The first loss that no member belongs to.
 pub fn simulate(view: &View, desired: &Desired, losses: &[Loss]) -> Result<Outlook, Unknown> {
-    let mut model = view.clone();
+    let view = &*witness::seen(view);
+    let mut model = View { witness: None, ..view.clone() };
     for loss in losses {
         lose(&mut model, loss).ok_or_else(|| Unknown(loss.clone()))?;
     }
@@ -88,7 +91,7 @@ pub fn simulate(view: &View, desired: &Desired, losses: &[Loss]) -> Result<Outlo
     let election = view.leader.is_some_and(|leader| lost.contains(&leader));
     elect(&mut model);
     let after = arithmetic(&model);
-    let writable = after.margin() >= 0;
+    let writable = links::is_writable(&model, |_| false);
     let silent = plan::plan(&model, desired);
     let declared = writable.then(|| {
         let mut model = model.clone();
@@ -136,7 +139,7 @@ fn lose(model: &mut View, loss: &Loss) -> Option<()> {
 
 /// A lost leader is replaced by the alive voter with the smallest lag, if a majority is left to elect it.
 fn elect(model: &mut View) {
-    if arithmetic(model).margin() < 0 {
+    if !links::is_writable(model, |_| false) {
         (model.leader, model.own_leads) = (None, false);
         return;
     }
@@ -148,6 +151,7 @@ fn elect(model: &mut View) {
 }
 
 fn second(model: &View) -> Vec<Second> {
+    const ANY: &str = "any 1 member";
     let now = arithmetic(model);
     let mut domains: Vec<(String, usize)> = Vec::new();
     let mut count = |name: String| match domains.iter_mut().find(|(known, _)| *known == name) {
@@ -167,9 +171,14 @@ fn second(model: &View) -> Vec<Second> {
         .for_each(|slot| count(format!("zone {}/{}", slot.site, slot.zone)));
     let row = |(what, members): (String, usize)| {
         let arithmetic = Arithmetic::new(now.voters, now.alive.saturating_sub(members));
-        Second { what, arithmetic, writable: now.margin() >= 0 && arithmetic.margin() >= 0 }
+        let is_in = |slot: &Slot| {
+            [format!("site {}", slot.site), format!("zone {}/{}", slot.site, slot.zone)].contains(&what)
+        };
+        let linked = links::is_writable(model, |m| m.slot.as_ref().is_some_and(is_in))
+            && (what != ANY || links::spare_members(model) > 0);
+        Second { writable: linked && arithmetic.margin() >= 0, what, arithmetic }
     };
-    let member = (now.alive > 0).then(|| ("any 1 member".to_owned(), 1));
+    let member = (now.alive > 0).then(|| (ANY.to_owned(), 1));
     member.into_iter().chain(domains).map(row).collect()
 }
 

@@ -5,6 +5,7 @@ pub mod agreement;
 pub mod alarm;
 pub mod check;
 pub mod hibernation;
+pub mod links;
 pub mod loss;
 pub mod placement;
 pub mod plan;

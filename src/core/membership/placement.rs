@@ -1,8 +1,24 @@
-//! Which voter should lead: the one that is nearest to a majority (docs/concepts/distance.md). A write waits for the
-//! round trip to the voter whose acknowledgement completes the majority; which one that is depends on the leader.
+//! Which voter should lead (rule I27, docs/concepts/distance.md).
 
-use crate::federation::view::{MemberView, View};
-use crate::id::MemberId;
+use std::cmp::Ordering;
+
+use serde::{Deserialize, Serialize};
+
+use crate::backup::maker;
+use crate::federation::view::{Desired, Liveness, MemberView, View};
+use crate::id::{MemberId, SiteName};
+use crate::lasting::Lasting;
+use crate::membership::quorum::quorum;
+use crate::membership::{links, safety};
+use crate::reason::Code;
+
+/// How long a disk has to be slow.
+pub const DISK_MS: u64 = 30_000;
+/// A disk is slow if a sync takes longer than this, and so many times as long as on another one.
+const SLOW_MS: u32 = 50;
+const SLOW_TIMES: u32 = 5;
+/// The waits double at most so often.
+const DOUBLINGS: u32 = 10;
 
 /// Another leader must be better by this percentage: moving leadership interrupts every client for a moment.
 pub const WORTH_PERCENT: u64 = 30;
@@ -23,52 +39,191 @@ pub fn commit_us(view: &View, leader: &MemberView) -> Option<u32> {
     }
 }
 
-/// The voter that should lead instead, if that is worth a hand-over. Only where it can be acted on, and only while no
-/// voter is missing: the best leader of all voters may not be the best one of fewer.
-pub fn better(view: &View) -> Option<MemberId> {
-    let leader = view.leader.and_then(|id| view.member(id)).filter(|_| view.own_leads)?;
-    if view.learners().next().is_some() || !view.voters().all(|m| m.liveness.alive()) {
-        return None;
-    }
-    let now_us = commit_us(view, leader)?;
-    let ways = view.voters().map(|m| Some((commit_us(view, m)?, m.id))).collect::<Option<Vec<_>>>()?;
-    let (best_us, best) = ways.into_iter().min()?;
-    let clear = now_us.saturating_sub(best_us) >= WORTH_US
-        && u64::from(best_us) * 100 <= u64::from(now_us) * (100 - WORTH_PERCENT);
-    clear.then_some(best)
+/// In what one voter is a better leader than another one, the most important first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Cause {
+    /// It reaches more voters.
+    Reach,
+    /// Its agent answers.
+    Agent,
+    /// Its site can make backups.
+    Backups,
+    /// Its disk is not slow.
+    Disk,
+    /// `spec.leader.prefer` names its site earlier.
+    Preferred,
+    /// It is nearer to a majority.
+    Distance,
 }
 
-/// Tracks whether the same voter has been the better leader for long enough.
+impl Cause {
+    /// All, in their order.
+    pub const ALL: [Self; 6] =
+        [Self::Reach, Self::Agent, Self::Backups, Self::Disk, Self::Preferred, Self::Distance];
+
+    /// The name in the status, what holds for the better voter, and what for the other one.
+    pub const fn words(self) -> [&'static str; 3] {
+        match self {
+            Self::Reach => ["Reach", "reaches more voters", "reaches fewer voters"],
+            Self::Agent => ["Agent", "has an agent that answers", "has no agent that answers"],
+            Self::Backups => ["Backups", "can make backups", "cannot make backups"],
+            Self::Disk => ["Disk", "has a faster disk", "has a slow disk"],
+            Self::Preferred => ["Preferred", "is at a preferred site", "is at no preferred site"],
+            Self::Distance => ["Distance", "is nearer to a majority", "is farther from a majority"],
+        }
+    }
+
+    /// The name in the status.
+    pub const fn name(self) -> &'static str {
+        self.words()[0]
+    }
+
+    /// Whether the leader has a fault. Then the move comes before all other steps.
+    pub const fn is_fault(self) -> bool {
+        !matches!(self, Self::Preferred | Self::Distance)
+    }
+
+    /// How long the difference has to last, after so many `moves` within an hour.
+    fn wait_ms(self, after_ms: u64, moves: u32) -> u64 {
+        let first = match self {
+            Self::Reach => 10_000,
+            Self::Disk => DISK_MS,
+            Self::Agent | Self::Backups => 60_000,
+            Self::Preferred | Self::Distance => after_ms,
+        };
+        first.saturating_mul(1 << moves.min(DOUBLINGS))
+    }
+}
+
+/// A move of the leadership to a better voter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Move {
+    /// The leader.
+    pub from: MemberId,
+    /// The better voter.
+    pub to: MemberId,
+    /// In what it is better.
+    pub cause: Cause,
+}
+
+fn is_slower(one: &MemberView, other: &MemberView) -> bool {
+    one.sync_ms()
+        .zip(other.sync_ms())
+        .is_some_and(|(own, theirs)| own > SLOW_MS.max(SLOW_TIMES.saturating_mul(theirs)))
+}
+
+/// The voters whose disks are slow beside that of another one.
+pub fn slow(members: &[MemberView]) -> impl Iterator<Item = MemberId> {
+    // During a change of the leader no member counts as alive.
+    let is_reported =
+        |m: &MemberView| !m.liveness.dead() && m.liveness != Liveness::Unknown(Code::PeerUnreachable);
+    let voters = || members.iter().filter(|m| !m.learner);
+    voters().filter(move |m| voters().any(|other| is_reported(other) && is_slower(m, other))).map(|m| m.id)
+}
+
+/// Whether a hand-over to a voter is worth its gain in distance. The best leader of all voters may not be the best one
+/// of fewer, so none may be missing.
+fn is_nearer(view: &View, one: &MemberView, other: &MemberView) -> bool {
+    let whole = view.learners().next().is_none() && view.voters().all(|m| m.liveness.alive());
+    commit_us(view, one).zip(commit_us(view, other)).is_some_and(|(near_us, far_us)| {
+        whole
+            && far_us.saturating_sub(near_us) >= WORTH_US
+            && u64::from(near_us) * 100 <= u64::from(far_us) * (100 - WORTH_PERCENT)
+    })
+}
+
+fn preference(prefer: &[SiteName], m: &MemberView) -> usize {
+    prefer.iter().position(|site| m.site() == Some(site)).unwrap_or(prefer.len())
+}
+
+/// The most important thing in which a voter differs from the leader, and whether it is better in that.
+pub fn difference(
+    view: &View,
+    prefer: &[SiteName],
+    voter: &MemberView,
+    leader: &MemberView,
+) -> Option<(Cause, bool)> {
+    let report = |m: &MemberView| view.reachable(m.site()?);
+    let fails = |m: &MemberView| report(m).is_some_and(maker::fails);
+    let beats = |cause: Cause, one: &MemberView, other: &MemberView| match cause {
+        // One miss counts: the difference has to last much longer than three of them.
+        Cause::Reach => links::reach(view, one, 1) > links::reach(view, other, 1),
+        Cause::Agent => report(one).is_some() && other.site().is_some_and(|site| view.is_away(site)),
+        // The cause of a failure may be the same everywhere, so a voter has to prove that it is not.
+        Cause::Backups => {
+            let proven = one.id == leader.id || report(one).is_some_and(|own| own.backup_age_s.is_some());
+            fails(other) && !fails(one) && proven
+        }
+        Cause::Disk => is_slower(other, one),
+        Cause::Preferred => preference(prefer, one) < preference(prefer, other),
+        Cause::Distance => is_nearer(view, one, other),
+    };
+    Cause::ALL.into_iter().find_map(|cause| {
+        match beats(cause, voter, leader).cmp(&beats(cause, leader, voter)) {
+            Ordering::Equal => None,
+            order => Some((cause, order.is_gt())),
+        }
+    })
+}
+
+/// Whether a voter could take over and stay the leader.
+pub fn is_eligible(view: &View, desired: &Desired, m: &MemberView) -> bool {
+    let stays = m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)) && !m.restart && !m.admitted;
+    stays && safety::may_lead(m) && links::reach(view, m, 1) >= quorum(view.voters().count())
+}
+
+/// The moves to strictly better voters, the best first. `view` is the one that the witnesses have seen.
+pub fn better(view: &View, desired: &Desired, prefer: &[SiteName]) -> Vec<Move> {
+    let Some(leader) = view.leader.and_then(|id| view.member(id)) else { return Vec::new() };
+    // Agents that are a minority may be the ones that are cut off, and could execute nothing.
+    let managed = view.voters().filter(|m| m.site().is_some_and(|site| view.reachable(site).is_some()));
+    if managed.count() < quorum(view.voters().count()) {
+        return Vec::new();
+    }
+    let better = |m| Some((m, difference(view, prefer, m, leader).filter(|(_, better)| *better)?.0));
+    let mut all: Vec<_> =
+        view.voters().filter_map(better).filter(|(m, _)| is_eligible(view, desired, m)).collect();
+    all.sort_by_key(|(m, cause)| {
+        let is_slow = slow(&view.members).any(|id| id == m.id);
+        let reach = std::cmp::Reverse(links::reach(view, m, 1));
+        (reach, *cause, is_slow, preference(prefer, m), commit_us(view, m), m.id)
+    });
+    all.into_iter().map(|(m, cause)| Move { from: leader.id, to: m.id, cause }).collect()
+}
+
+/// Where leadership should go.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Placement {
+    /// No voter is better.
+    #[default]
+    Stays,
+    /// One is, and has to be for so many ms.
+    Waits(Move, u64),
+    /// One has been for long enough.
+    Due(Move),
+}
+
+/// Remembers for how long each voter has been better.
+#[derive(Debug, Default)]
 pub struct Hysteresis {
-    since: Option<(u64, MemberId)>,
+    since: Lasting<Move>,
+    moves: u32,
 }
 
 impl Hysteresis {
-    /// Records a judgement. Returns the voter that should lead once all judgements of the last `after_ms` named it.
-    pub fn note(&mut self, now_ms: u64, after_ms: u64, better: Option<MemberId>) -> Option<MemberId> {
-        self.since = better.map(|to| match self.since {
-            Some((at, same)) if same == to => (at, same),
-            _ => (now_ms, to),
-        });
-        self.since.filter(|(at, _)| now_ms.saturating_sub(*at) >= after_ms).map(|(_, to)| to)
+    /// Takes a judgement. `after_ms` is the wait for a preferred or nearer voter, `moves` those within an hour.
+    pub fn note(&mut self, better: &[Move], now_ms: u64, after_ms: u64, moves: u32) -> Placement {
+        // An attempt that has failed has dropped requests too, so the next one waits anew.
+        if std::mem::replace(&mut self.moves, moves) < moves {
+            self.since = Lasting::default();
+        }
+        self.since.note(now_ms, better.iter().copied());
+        let wait_ms = |one: &Move| one.cause.wait_ms(after_ms, moves);
+        let due = better.iter().find(|one| self.since.ms(one, now_ms) >= Some(wait_ms(one)));
+        let waits = || better.first().map(|one| Placement::Waits(*one, wait_ms(one)));
+        due.copied().map(Placement::Due).or_else(waits).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_steady_judgement_counts() {
-        let (one, two) = (MemberId(1), MemberId(2));
-        let mut hysteresis = Hysteresis::default();
-        assert_eq!(hysteresis.note(0, 600, Some(one)), None);
-        assert_eq!(hysteresis.note(500, 600, Some(one)), None);
-        assert_eq!(hysteresis.note(590, 600, Some(two)), None, "another one begins anew");
-        assert_eq!(hysteresis.note(600, 600, Some(two)), None);
-        assert_eq!(hysteresis.note(1_190, 600, Some(two)), Some(two));
-        assert_eq!(hysteresis.note(1_200, 600, None), None);
-        assert_eq!(hysteresis.note(1_300, 600, Some(two)), None);
-    }
-}
+mod tests;

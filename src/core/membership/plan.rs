@@ -12,7 +12,7 @@ use crate::intent::{IntentKind, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, quorum};
 use crate::membership::safety::{self, EVEN_STATE_MS, Proposed};
 use crate::membership::step::{Decision, Step, StepKind};
-use crate::membership::{alarm, hibernation};
+use crate::membership::{alarm, hibernation, links, placement};
 use crate::reason::{Code, Reason, Rule};
 use crate::restart::{self, Cause, Restart, space, upgrade};
 use crate::{recovery, served, trust};
@@ -20,6 +20,9 @@ pub use model::{Planned, Remark, plan};
 
 /// A learner without progress for five minutes blocks all other joins and is removed.
 pub const STUCK_LEARNER_MS: u64 = 300_000;
+
+/// A database of so many bytes is worth a move of the leader, to send it within a site.
+const LARGE: u64 = 1 << 30;
 
 /// The next step, or why there is none.
 pub fn next(view: &View, desired: &Desired) -> Decision {
@@ -39,6 +42,13 @@ pub fn next(view: &View, desired: &Desired) -> Decision {
     }
     if let Some(site) = view.sites.iter().find(|site| view.reachable(&site.name).is_some_and(|o| o.paused)) {
         return Decision::Wait(Reason::new(Code::Paused).site(&site.name));
+    }
+    // Whatever else is due may wait for a voter that this leader does not reach.
+    if let Some((kind, operation)) = place_leader(view, desired.leader)
+        && desired.leader_cause.is_some_and(placement::Cause::is_fault)
+        && let step @ Decision::Step(_) = judge(view, desired, kind, operation)
+    {
+        return step;
     }
     if !only_forward(view, desired)
         && let Some(decision) = activation(view, desired)
@@ -98,6 +108,9 @@ enum Goal {
 pub(crate) fn missing(view: &View, m: &MemberView) -> Reason {
     if let Some(blocker) = m.slot.as_ref().and_then(|slot| view.blocker(slot)) {
         return blocker.clone().member(m.id);
+    }
+    if let Some(reason) = links::explains(view, m) {
+        return reason;
     }
     let unrecorded =
         m.site().and_then(|site| view.reachable(site)).is_some_and(|observation| observation.record.missing);
@@ -317,14 +330,25 @@ fn goal(view: &View, desired: &Desired) -> Goal {
     if let Some(goal) = hand_over_to_restart(view, desired) {
         return goal;
     }
-    match desired.leader.filter(|to| view.leader != Some(*to)) {
-        Some(to) => {
-            let operation =
-                Operation { kind: OperationKind::PlaceLeader, source: view.leader, new: Some(to) };
-            Goal::Step(StepKind::MoveLeader { to }, operation)
-        }
-        None => Goal::Reached,
-    }
+    place_leader(view, desired.leader).map_or(Goal::Reached, |(kind, operation)| Goal::Step(kind, operation))
+}
+
+/// Rule I27: the move to a better voter.
+fn place_leader(view: &View, to: Option<MemberId>) -> Option<(StepKind, Operation)> {
+    let to = to.filter(|to| view.leader != Some(*to))?;
+    let operation = Operation { kind: OperationKind::PlaceLeader, source: view.leader, new: Some(to) };
+    Some((StepKind::MoveLeader { to }, operation))
+}
+
+/// The voter that should lead while a site gets a learner, so that a large database does not cross the WAN.
+fn beside_learner(view: &View, desired: &Desired, site: &SiteName) -> Option<MemberId> {
+    let leader = view.member(view.leader?).filter(|m| m.site() != Some(site) && m.space.size >= LARGE)?;
+    let suits = |m: &&MemberView| {
+        let is_worse = placement::difference(view, &[], m, leader)
+            .is_some_and(|(cause, better)| cause.is_fault() && !better);
+        m.site() == Some(site) && placement::is_eligible(view, desired, m) && !is_worse
+    };
+    view.voters().find(suits).map(|m| m.id)
 }
 
 /// Rule I10: the leader is restarted last, after it has handed leadership over.
@@ -522,7 +546,11 @@ fn fill(view: &View, desired: &Desired, n: usize, extra: Option<&MemberView>) ->
         _ => Operation { kind: OperationKind::ScaleUp, source: None, new: None },
     };
     let (peer_url, incarnation) = (offer.peer_url.clone(), offer.incarnation);
-    Goal::Step(StepKind::Change(AddLearner { slot: slot.clone(), peer_url, incarnation }), operation)
+    let kind = StepKind::Change(AddLearner { slot: slot.clone(), peer_url, incarnation });
+    let first = place_leader(view, beside_learner(view, desired, &slot.site))
+        .filter(|_| judge_step(view, desired, &kind, operation).is_ok());
+    let (kind, operation) = first.unwrap_or((kind, operation));
+    Goal::Step(kind, operation)
 }
 
 /// How long writes pause when one of two voters is restarted, s: its start, and an election.

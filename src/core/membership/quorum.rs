@@ -82,23 +82,6 @@ impl std::fmt::Display for Domain {
     }
 }
 
-/// Domains whose loss would stop writes now. `zones` selects zones instead of sites.
-pub fn at_risk(view: &View, zones: bool) -> Vec<(Domain, usize)> {
-    let now = arithmetic(view);
-    let mut domains: Vec<(Domain, usize)> = Vec::new();
-    for member in view.voters().filter(|m| m.liveness.alive()) {
-        let Some(slot) = &member.slot else { continue };
-        let domain = Domain { site: slot.site.clone(), zone: zones.then(|| slot.zone.clone()) };
-        match domains.iter_mut().find(|(d, _)| *d == domain) {
-            Some((_, alive)) => *alive += 1,
-            None => domains.push((domain, 1)),
-        }
-    }
-    domains.retain(|(_, alive)| now.alive - alive < now.quorum);
-    domains.sort();
-    domains
-}
-
 /// A node whose loss would stop writes because several voters run on it: site, name, and the number of alive voters.
 pub fn crowded(view: &View) -> Option<(&SiteName, &str, usize)> {
     let now = arithmetic(view);

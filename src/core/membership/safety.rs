@@ -10,11 +10,12 @@ use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::observed::{AlarmKind, DataCheck};
 use crate::federation::spec::AdoptMode;
 use crate::federation::view::{Desired, Liveness, MemberView, View};
+use crate::federation::witness;
 use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::intent::{IntentKind, LastChange, Operation, OperationKind};
 use crate::membership::quorum::{after, arithmetic, concentration, quorum};
 use crate::membership::step::StepKind;
-use crate::membership::{agreement, alarm};
+use crate::membership::{agreement, alarm, links};
 use crate::reason::{Code, Reason, Rule};
 use crate::timing::MAX_VOTER_RTT_MS;
 
@@ -403,15 +404,17 @@ pub(crate) fn may_lead(m: &MemberView) -> bool {
 }
 
 /// The best next leader: alive, with little lag, in a desired slot if possible (and if everything moves in no other),
-/// alone at its site if possible, not at `avoid`.
+/// not slow and alone at its site if possible, not at `avoid`. It reaches as many voters as the leader.
 pub fn transferee<'a>(view: &'a View, desired: &Desired, avoid: Option<&SiteName>) -> Option<&'a MemberView> {
     let target = everything_moves(view, desired) && view.voters().any(|m| wanted(desired, m));
     let doubled =
         |m: &MemberView| desired.slots.iter().filter(|slot| m.site() == Some(&slot.site)).count() > 1;
+    let reached = |m: &MemberView| links::reach(view, m, links::DOWN);
+    let least = view.leader.and_then(|id| view.member(id)).map_or(0, reached).min(arithmetic(view).alive);
     view.voters()
-        .filter(|m| Some(m.id) != view.leader && may_lead(m))
+        .filter(|m| Some(m.id) != view.leader && may_lead(m) && reached(m) >= least)
         .filter(|m| (avoid.is_none() || m.site() != avoid) && (!target || wanted(desired, m)))
-        .min_by_key(|m| (!wanted(desired, m), doubled(m), m.lag, m.id))
+        .min_by_key(|m| (!wanted(desired, m), view.slow.contains(&m.id), doubled(m), m.lag, m.id))
 }
 
 /// I10 for the move itself: only to an alive voter with little lag.
@@ -434,6 +437,9 @@ pub fn i11_quorum_lost_hands_off(view: &View) -> Verdict {
     let now = arithmetic(view);
     if view.leader.is_some() && now.margin() >= 0 {
         return Ok(());
+    }
+    if let Some(reason) = witness::unmanaged(view).filter(|_| view.witness.is_some()) {
+        return Err(reason);
     }
     // Without a leader no voter counts as alive, not even one that runs.
     let missing = view

@@ -301,6 +301,8 @@ impl Story {
                 rtt_us,
                 least_us: rtt_us,
                 stale: false,
+                refuses_new: false,
+                unreliable: None,
             });
             if actor.slot.site != *site {
                 continue;
@@ -320,6 +322,8 @@ impl Story {
                 volume: None,
                 status: actor.liveness.alive().then(|| self.status(actor, &list)),
                 certificates_good: true,
+                health: None,
+                stuck: false,
             });
             if actor.id == self.leader {
                 o.leader = Some(LeaderClaim {
@@ -433,6 +437,9 @@ impl Story {
             list: Some(list),
             own_leads: true,
             leader: Some(self.leader),
+            witness: None,
+            history: crate::federation::leaders::LeaderHistory::default(),
+            slow: Vec::new(),
             term: TERM,
             commit: COMMIT,
             members,
@@ -451,7 +458,7 @@ impl Story {
 
     /// The desired state.
     pub(crate) fn desired(&self) -> Desired {
-        Desired {
+        let desired = Desired {
             generation: Generation(1),
             slots: match self.adopt_mode {
                 AdoptMode::Replace => self.desired_slots.clone(),
@@ -485,13 +492,17 @@ impl Story {
             adopts: self.adopts.clone(),
             adopt_mode: self.adopt_mode,
             url_changes: Vec::new(),
-            leader: self.steady.then(|| placement::better(&self.view())).flatten(),
+            leader: None,
+            leader_cause: None,
             deadline_ms: 7_000,
             options: self.desired_options.clone().unwrap_or_default(),
             restarting: None,
             update: Update::default(),
             maintenance: Maintenance::default(),
-        }
+        };
+        let best =
+            self.steady.then(|| placement::better(&self.view(), &desired, &[]).first().copied()).flatten();
+        Desired { leader: best.map(|one| one.to), leader_cause: best.map(|one| one.cause), ..desired }
     }
 
     /// The raw observations that the independent check reads.

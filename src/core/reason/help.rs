@@ -65,8 +65,8 @@ impl Code {
             Self::VoteRefused => "the vote is refused, nothing is started, and existing data stay untouched",
             Self::NotExecutor => "the other site's agent takes the step; the status here shows its decision",
             Self::ExecutorUnavailable => {
-                "etcd accepts writes; after three operation deadlines leadership is moved to a member whose agent answers, \
-                 at most once in ten minutes"
+                "etcd accepts writes, and another site makes the backups; after a minute a voter whose agent answers takes \
+                 over the leadership, if its agent reaches the client port of the leader"
             }
             Self::NotAcknowledged => {
                 "nothing is sent; the same intent is proposed again under a higher number"
@@ -317,6 +317,13 @@ impl Code {
             Self::MemberUnresponsive | Self::MemberStalled => {
                 "the member stays listed, and does not count as alive until it works again"
             }
+            Self::MemberSlow => "leadership moves away from it, and applications are led to other members",
+            Self::MemberStuck => {
+                "it is restarted if it regards itself as the leader, or if a majority is stuck although the links work"
+            }
+            Self::EtcdRestarts => "it starts etcd again after each exit",
+            Self::LinkUnreliable | Self::HostLimit | Self::BackupCostly => "everything goes on as before",
+            Self::DuplicateAgent => "the later agent is refused, and starts no member",
             Self::MemberLost => "it removes the member once a new one can take its place",
             Self::JoinBackoff => "it fills other slots first",
             Self::PlanRejected => "the step is not taken; a metric counts it, and the step is planned again",
@@ -359,6 +366,11 @@ impl Code {
             | Self::OptionsRejected
             | Self::MemberUnresponsive
             | Self::MemberStalled
+            | Self::MemberSlow
+            | Self::MemberStuck
+            | Self::EtcdRestarts
+            | Self::HostLimit
+            | Self::BackupCostly
             | Self::MemberLost
             | Self::HighWaterMissing
             | Self::AwaitingGrant
@@ -438,6 +450,8 @@ impl Code {
             | Self::IntentConflict
             | Self::SlotNotReady
             | Self::NonTransitivePartition
+            | Self::LinkUnreliable
+            | Self::DuplicateAgent
             | Self::PeerUnreachable
             | Self::NoPeer
             | Self::MeasuringDistance

@@ -53,6 +53,18 @@ impl Loss {
                 "--at or --revision rolls it back, and `quorate undo` brings back single keys",
             );
         }
+        let answers =
+            |site: &SiteName| status.sites.iter().any(|one| one.reachable && one.name == site.as_str());
+        let whole: usize =
+            sites.iter().filter(|site| answers(&site.site)).map(|site| super::survivors(site)).sum();
+        if whole >= status.arithmetic.quorum.max(1) && !diverged {
+            return refused(
+                format!(
+                    "not recovered (rule I28): {whole} voters of {name} have their data, which is a majority"
+                ),
+                "start or restart these members and repair the links between them, which loses no data; `quorate status` names the cause",
+            );
+        }
         let newest = earlier.iter().max_by_key(|found| (found.deleted_at.is_none(), found.saved_at));
         let Some(uid) = status.uid.or_else(|| Some(newest?.uid)) else {
             let hint = "ask the agent of a site that has data or backups of it: --context, or --state-dir on its machine";

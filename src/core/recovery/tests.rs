@@ -85,6 +85,8 @@ impl World {
             volume: None,
             status: None,
             certificates_good: true,
+            health: None,
+            stuck: false,
         });
         let (epoch, chain, full, last) = (Epoch(1), Some("c".into()), Revision(10), Revision(20));
         w.observations[2].backup =

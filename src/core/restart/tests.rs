@@ -18,7 +18,7 @@ fn three() -> (View, Desired) {
 }
 
 fn fragment(m: &mut MemberView) {
-    let volume = Some(VolumeUse { size: 1 << 40, free: 1 << 39, defragmented_s: None });
+    let volume = Some(VolumeUse { size: 1 << 40, free: 1 << 39, defragmented_s: None, sync_ms: None });
     m.space = Space { size: 200 << 20, in_use: 0, volume };
 }
 

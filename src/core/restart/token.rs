@@ -579,7 +579,7 @@ mod tests {
         let kept = |defragmented_s| {
             let (mut tokens, mut view) = (settled(), Story::read(THREE).view());
             let volume = |defragmented_s| {
-                Some(crate::federation::member::VolumeUse { size: 1, free: 1, defragmented_s })
+                Some(crate::federation::member::VolumeUse { size: 1, free: 1, defragmented_s, sync_ms: None })
             };
             view.members[1].space.volume = volume(Some(5));
             let request = TokenRequest { member: MemberId(2), spare: false, windowed: false };

@@ -178,7 +178,8 @@ impl StatusWriter {
     /// A pod of a local member to which the client Service does not lead.
     fn unready(&self, status: &Status) -> Option<String> {
         let serves = status.holds(ConditionType::Ready);
-        status.members.iter().find_map(|member| {
+        // Clients are led past a slow member on purpose.
+        status.members.iter().filter(|member| !member.slow).find_map(|member| {
             let name = names::pod(&member.name);
             // A member counts as alive for some seconds after its pod has gone. An external one is named by host and port.
             let expected = serves && member.site == status.observed_from && !member.name.contains(':');
@@ -195,8 +196,9 @@ impl StatusWriter {
         written: &mut Option<(FederatedEtcdStatus, Clock)>,
     ) -> kube::Result<()> {
         let Self { api, key, events, .. } = self;
+        let degraded = [quorate_core::warning::condition(&published.status.warnings)];
         let next = |previous: Option<&FederatedEtcdStatus>| {
-            let conditions = [published.status.conditions.as_slice(), &conditions].concat();
+            let conditions = [published.status.conditions.as_slice(), &conditions, &degraded].concat();
             FederatedEtcdStatus::new(
                 Status { conditions, ..published.status.clone() },
                 observed.generation,

@@ -159,7 +159,7 @@ impl PeerPort {
     /// Reads the cluster id, the members and the versions, and measures the round-trip time.
     pub async fn probe(&self) -> Result<PeerProbe, Error> {
         let Answer { cluster_id, body, .. } =
-            self.get::<Vec<MemberBody>>("/members", None, "", DEADLINE).await?;
+            self.get::<Vec<MemberBody>>(http::LARGE_PATH, None, "", DEADLINE).await?;
         let mut members: Vec<_> = body.into_iter().map(Member::from).collect();
         members.sort_by_key(|member| member.id);
         let start = self.clock.elapsed();

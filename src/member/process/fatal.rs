@@ -39,6 +39,9 @@ pub(crate) fn cause(lines: &[String], status: &io::Result<ExitStatus>) -> String
     let last = || lines.iter().rev().find_map(entry).filter(|entry| entry.level != "info").map(Entry::text);
     let mut text = match (lines.iter().find_map(fatal), signal, status) {
         (Some(text), ..) => text,
+        (None, Some(9), _) => {
+            "it was ended by signal 9, which the kernel sends when memory runs out".to_owned()
+        }
         (None, Some(signal), _) => format!("it was ended by signal {signal}"),
         (None, None, Ok(status)) => last()
             .or_else(|| lines.last().filter(|line| entry(line).is_none()).cloned())
@@ -61,7 +64,8 @@ fn the_cause_is_the_first_fatal_line_or_else_the_exit_status() {
         cause(&[info, "panic: invalid page type", "", "goroutine 1 [running]:"], 512),
         "panic: invalid page type"
     );
-    assert_eq!(cause(&[info], 9), "it was ended by signal 9");
+    assert_eq!(cause(&[info], 15), "it was ended by signal 15");
+    assert!(cause(&[info], 9).ends_with("signal 9, which the kernel sends when memory runs out"));
     let warning = r#"{"level":"warn","msg":"failed to verify flags","error":"too small"}"#;
     assert_eq!(
         cause(&[info, warning], 256),

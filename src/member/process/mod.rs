@@ -8,3 +8,4 @@ pub(crate) mod fatal;
 pub mod helper;
 pub mod logs;
 pub mod probe;
+pub(crate) mod strain;

@@ -66,7 +66,7 @@ pub fn joining(metrics: &str) -> Option<joiner::JoinerState> {
 }
 
 /// The sum of all values of one metric; `None` if the metric is missing.
-fn sum(metrics: &str, name: &str) -> Option<u64> {
+pub(super) fn sum(metrics: &str, name: &str) -> Option<u64> {
     let value = |line: &str| {
         let rest = line.strip_prefix(name)?;
         let labelled = rest.starts_with('{').then(|| rest.split_once('}').map(|(_, value)| value)).flatten();

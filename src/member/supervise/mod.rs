@@ -3,9 +3,12 @@
 //! All changes are made here, one at a time: requests of the agent, the exit of etcd, and the periodic check that the
 //! data directory still exists. The guard runs before every start.
 
+mod exits;
 mod hand_over;
 mod requests;
 mod returned;
+mod service;
+mod stuck;
 mod volume_use;
 mod watch;
 
@@ -16,7 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::federation::flags;
-use quorate_core::federation::member::{DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Process};
+use quorate_core::federation::member::{
+    DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Process, VolumeUse,
+};
 use quorate_core::federation::watermark::Watermark;
 use quorate_core::id::{ClusterId, IncarnationId, MemberId};
 use quorate_core::joiner::{self, Joiner};
@@ -26,38 +31,34 @@ use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 use quorate_link::etcd::program::{self, Program};
 use quorate_link::etcd::{ClientPort, Minor};
-use quorate_link::identity::Identity;
-use quorate_link::lock::{self, Lock};
+use quorate_link::host;
+use quorate_link::lock::Lock;
 use quorate_link::options::Options;
 use quorate_link::shutdown::Shutdown;
-use quorate_link::tls::{Admit, EtcdTls, Source, TlsStore, Trust, store};
-use quorate_link::transport::{self, Limits};
-use quorate_link::{durable, host};
+use quorate_link::tls::EtcdTls;
 use quorate_snapshot::wal;
 use smol_str::SmolStr;
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch as channel};
 use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::guard::{self, StartMode, Verdict};
-use crate::peers::Peers;
-use crate::peers::proxy::{self, Proxy};
+use crate::peers::proxy::Proxy;
 use crate::process::child::Child;
 use crate::process::logs::Logs;
+use crate::process::strain::Strain;
 use crate::process::{command, fatal};
-use crate::volume::Volume;
-use crate::{api, http, remote, restore};
+use crate::restore;
+use crate::volume::{Exits, Volume};
 use hand_over::Clients;
 pub use hand_over::HandOver;
 pub(crate) use requests::{Answer, Refusal, Request};
+pub use service::{Error, Service};
 use watch::Observation;
 
 /// How often the data directory is checked: without it etcd keeps running for a while and acknowledges writes that are
 /// on no disk.
 const TICK: Duration = Duration::from_secs(1);
-/// How often the certificate files are checked for changes.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// An etcd that answers and has run for this long no longer counts as blocked.
 const WELL_MS: u64 = 5_000;
 /// How long a joiner waits until the names of the other members resolve.
@@ -75,110 +76,6 @@ const SUSPECT_EXITS: u32 = 2;
 
 /// Capacity of the queues of requests and observations.
 const QUEUE: usize = 64;
-
-/// Why a supervisor cannot run.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// Another supervisor uses the volume.
-    #[error(transparent)]
-    Lock(#[from] lock::Error),
-    /// The volume cannot be used.
-    #[error(transparent)]
-    Volume(#[from] durable::Error),
-    /// The certificates of the member API cannot be used.
-    #[error("cannot load the certificates of the member API; the agent creates them")]
-    Tls(#[from] store::Error),
-    /// A port cannot be bound.
-    #[error("cannot listen on {address}; stop what uses it, or change the ports of the site")]
-    Listen {
-        /// The address.
-        address: std::net::SocketAddr,
-        /// The I/O error.
-        #[source]
-        source: io::Error,
-    },
-    /// etcd's parent-death signal would be bound to a thread that may end.
-    #[error("the supervisor needs a current-thread runtime on the main thread")]
-    Runtime,
-}
-
-/// `quorate member`.
-#[derive(Debug)]
-pub struct Service;
-
-impl Service {
-    /// Runs until `shutdown` begins, then stops etcd and returns. Call it in `block_on` of a current-thread runtime on the
-    /// main thread: etcd's parent-death signal is bound to the thread that starts it.
-    pub async fn run(options: Options, clients: HandOver, shutdown: Shutdown) -> Result<(), Error> {
-        let flavor = tokio::runtime::Handle::current().runtime_flavor();
-        // The main thread is the one whose id is that of the process.
-        let main = rustix::thread::gettid() == rustix::process::getpid();
-        if flavor != tokio::runtime::RuntimeFlavor::CurrentThread || !main {
-            return Err(Error::Runtime);
-        }
-        durable::create_folder(&options.volume)?;
-        let lock = Lock::acquire(&options.volume)?;
-        let site = options.slot.site.to_string();
-        let tls = TlsStore::load(Source {
-            trust_domain: options.trust_domain.clone(),
-            leaf: options.certificates.api(),
-            trust: Trust::Site { site: site.clone(), path: options.certificates.agent_roots.clone() },
-        })?;
-        let listen = |address| async move {
-            TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })
-        };
-        let api_listener = listen(options.address(options.ports.member)).await?;
-        let http_listener = listen(options.address(options.ports.http)).await?;
-        let remote_listener = match clients.remote_clients {
-            Some(port) => Some(listen(options.address(port)).await?),
-            None => None,
-        };
-
-        let options = Arc::new(options);
-        let peers = Arc::new(Peers::load(Arc::clone(&options)));
-        let proxy = Proxy::start(Arc::clone(&peers))
-            .map_err(|source| Error::Listen { address: proxy::ADDRESS, source })?;
-        shutdown.spawn_until(Arc::clone(&peers).keep());
-        let (requests, queue) = mpsc::channel(QUEUE);
-        let (release, (leaving, leaves)) = (remote::Release::new(0), channel::channel(false));
-        let moved = Clients { after: clients.after, leaving, release: release.clone() };
-        let (supervisor, report) =
-            Supervisor::new(options.clone(), moved, proxy, shutdown.clone(), queue, lock);
-        if let Some(listener) = remote_listener {
-            let etcd = options.address(options.ports.client);
-            let (report, release) = (report.clone(), release.subscribe());
-            shutdown.spawn(remote::serve(
-                listener,
-                etcd,
-                report,
-                release,
-                (shutdown.clone(), clients.after / 2),
-            ));
-        }
-        shutdown.spawn(tls.clone().follow(RELOAD_INTERVAL, shutdown.child()));
-        shutdown.spawn(http::serve(
-            http_listener,
-            Arc::clone(&options),
-            report.clone(),
-            leaves,
-            shutdown.clone(),
-        ));
-        let router = api::router(options, requests, report, release, peers, shutdown.clone());
-        let admit = Admit::Only(Identity::agent(site));
-        let serve = transport::serve(
-            api_listener,
-            tls,
-            admit,
-            router,
-            Limits::default(),
-            Arc::default(),
-            shutdown.clone(),
-        );
-        shutdown.spawn(serve);
-        Box::pin(supervisor.run()).await;
-        Ok(())
-    }
-}
 
 /// The state of the etcd process.
 enum Phase {
@@ -207,6 +104,7 @@ struct Running {
     /// The tasks that probe the process; they are aborted with it.
     _watchers: Vec<AbortOnDropHandle<Option<()>>>,
     watermark: Watermark,
+    strain: Strain,
 }
 
 enum Event {
@@ -241,6 +139,9 @@ struct Supervisor {
     starts: u64,
     /// How often in a row etcd has exited soon after its start.
     exits: u32,
+    /// All exits of the incarnation, and how many of them are on the volume.
+    past: Exits,
+    stored_exits: u32,
     /// The version of the last start, or of the last attempt.
     granted: Option<SmolStr>,
     room: volume_use::VolumeMeter,
@@ -270,6 +171,8 @@ impl Supervisor {
         let supervisor = Self {
             logs: Logs::new(volume.etcd_log()),
             left: volume.left(),
+            past: exits::inherited(&volume),
+            stored_exits: 0,
             options,
             clients,
             proxy,
@@ -313,10 +216,14 @@ impl Supervisor {
                 Event::Seen(..) => {}
             }
             self.open_seed().await;
+            self.store_exits();
             self.publish();
         }
         self.hand_over().await;
-        self.halt().await;
+        // Before the stop: a host that shuts down may not wait for its end.
+        let child = self.take_child();
+        self.store_exits();
+        self.stop_child(child).await;
         self.process = Process::Stopped;
         self.publish();
     }
@@ -478,6 +385,7 @@ impl Supervisor {
         let joiner = (permit.how == StartMode::Join).then(Joiner::default);
         let mut watchers = vec![self.watch(watch::follow(
             command::metrics(&self.options),
+            self.volume.clone(),
             self.starts,
             self.seen.0.clone(),
         ))];
@@ -496,6 +404,7 @@ impl Supervisor {
             joiner,
             _watchers: watchers,
             watermark: Watermark::new(permit.incarnation.mark, now_ms),
+            strain: Strain::default(),
         }));
         Ok(())
     }
@@ -557,7 +466,9 @@ impl Supervisor {
         self.exits = if lived_ms >= GOOD_MS { 1 } else { self.exits.saturating_add(1) };
         self.logs.poll();
         let lines = self.logs.of_this_process();
-        self.last_words = Some(fatal::cause(&lines, status));
+        let cause = fatal::cause(&lines, status);
+        self.exited(&cause);
+        self.last_words = Some(cause);
         let reported = lines.join("\n");
         let place = self.options.volume.display().to_string();
         // On a full disk the log may not contain the cause.
@@ -570,7 +481,12 @@ impl Supervisor {
 
     /// Stops etcd, if it runs.
     async fn halt(&mut self) {
-        if let Some(child) = self.take_child() {
+        let child = self.take_child();
+        self.stop_child(child).await;
+    }
+
+    async fn stop_child(&mut self, child: Option<Child>) {
+        if let Some(child) = child {
             let status = child.stop().await;
             tracing::info!(?status, "etcd stopped");
         }
@@ -665,6 +581,7 @@ impl Supervisor {
             Observation::Moved if running.watermark.due(self.clock.now_ms()) => self.read_log(),
             Observation::Moved => {}
             Observation::Elected => self.read_log(),
+            Observation::Strain(strain) => running.strain = strain,
             Observation::Log(facts) => self.record(&facts),
         }
     }
@@ -740,12 +657,16 @@ impl Supervisor {
             starts: self.starts,
             options: running.map(|running| running.options.clone()),
             granted: self.granted.clone(),
-            volume: self.room.reported,
+            volume: self.room.reported.map(|room| VolumeUse {
+                sync_ms: running.and_then(|running| running.strain.sync_ms),
+                ..room
+            }),
             last_words: self.last_words.clone(),
             archived: self.volume.archived().unwrap_or_default(),
             left: self.left.clone(),
             blocked: self.blocked.clone(),
             asks: self.asking,
+            health: Some(Box::new(self.health())),
         };
         self.report.send_if_modified(|report| {
             let changed = *report != next;

@@ -28,6 +28,8 @@ pub(crate) enum Request {
     Vouch(guard::Vouched, Answer<MemberReport>),
     /// Restart the running etcd.
     Restart { incarnation: IncarnationId, defragment: bool, answer: Answer<MemberReport> },
+    /// Kill and start the running etcd, unless it serves a read or has written within this time.
+    RestartStuck(IncarnationId, std::time::Duration, Answer<MemberReport>),
     /// Return the CA roots that the running etcd has read.
     Roots(Answer<Option<Vec<Digest>>>),
     /// Stop etcd; archive the directory if a name is given.
@@ -66,6 +68,9 @@ pub(crate) enum Refusal {
     /// Only a running etcd is restarted.
     #[error("etcd of incarnation {0} does not run here")]
     NotRunning(IncarnationId),
+    /// The agent has taken a busy etcd for a stuck one.
+    #[error("etcd is not restarted, because {0}")]
+    NotStuck(&'static str),
     /// The directory cannot be moved.
     #[error(transparent)]
     Archive(#[from] archive::Error),
@@ -91,6 +96,10 @@ impl Supervisor {
             }
             Request::Restart { incarnation, defragment, answer } => {
                 let done = self.restart_running(incarnation, defragment).await;
+                let _ = answer.send(self.reported(done));
+            }
+            Request::RestartStuck(incarnation, still, answer) => {
+                let done = self.restart_stuck(incarnation, still).await;
                 let _ = answer.send(self.reported(done));
             }
             Request::Roots(answer) => {

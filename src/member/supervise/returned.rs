@@ -1,7 +1,6 @@
 //! Notices that a volume or a data directory has arrived while etcd does not run: a disk may be mounted late.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 
 use quorate_core::federation::member::Process;
 use quorate_link::causes::chain;
@@ -25,9 +24,10 @@ pub(super) struct Arrivals {
 }
 
 fn files(volume: &Volume) -> Files {
-    let inside = |folder: &Path| folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    let data = inside(&volume.wal()).chain(inside(&volume.data().join("member").join("snap")));
-    let all = data.chain([volume.root().join("incarnation.json")]).filter_map(|path| path.metadata().ok());
+    let all = volume
+        .etcd_files()
+        .chain([volume.root().join("incarnation.json")])
+        .filter_map(|path| path.metadata().ok());
     let mut files: Files = all.map(|file| (file.dev(), file.ino(), file.len(), file.ctime())).collect();
     files.sort_unstable();
     files

@@ -20,7 +20,8 @@ impl VolumeMeter {
     pub(super) fn measure(&mut self, folder: &Path) {
         let Ok(disk) = rustix::fs::statvfs(folder) else { return };
         let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        let reported = self.reported.get_or_insert(VolumeUse { size, free, defragmented_s: None });
+        let reported =
+            self.reported.get_or_insert(VolumeUse { size, free, defragmented_s: None, sync_ms: None });
         if reported.size.abs_diff(size) > reported.size / 100
             || reported.free.abs_diff(free) > reported.free / 8
         {

@@ -1,4 +1,4 @@
-//! Observes the running etcd: whether it answers, and whether its log has new entries.
+//! Observes the running etcd: whether it answers, whether its log has new entries, and what strains it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,11 +6,13 @@ use std::time::Duration;
 use quorate_core::federation::member::Mark;
 use quorate_core::id::{Index, Term};
 use quorate_core::joiner;
+use quorate_link::clock::Clock;
 use quorate_link::etcd::ClientPort;
 use quorate_snapshot::wal::{self, WalFacts};
 use tokio::sync::mpsc;
 
 use crate::process::probe;
+use crate::process::strain::{self, Strain, SyncMeter};
 use crate::volume::Volume;
 
 /// Interval between probes while etcd does not answer.
@@ -33,6 +35,8 @@ pub(super) enum Observation {
     Moved,
     /// Its leader has changed since the last reading, and with it the term.
     Elected,
+    /// The time of its syncs or a limit of its host has changed.
+    Strain(Strain),
     /// The facts in its log.
     Log(WalFacts),
 }
@@ -41,7 +45,8 @@ pub(super) enum Observation {
 pub(super) type Numbered = (u64, Observation);
 
 /// Probes one process until the task is aborted.
-pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Numbered>) {
+pub(super) async fn follow(address: SocketAddr, volume: Volume, start: u64, to: mpsc::Sender<Numbered>) {
+    let (clock, mut syncs, mut reported) = (Clock::start(), SyncMeter::default(), Strain::default());
     let mut answered = false;
     let mut before = None;
     let mut round = 0_u32;
@@ -56,7 +61,17 @@ pub(super) async fn follow(address: SocketAddr, start: u64, to: mpsc::Sender<Num
         }
         // The second reading follows soon: it confirms a new term that the first one has found.
         if answers && (round == 1 || round.is_multiple_of(PROGRESS)) {
-            let progress = probe::get(address, "/metrics").await.ok().and_then(|text| probe::progress(&text));
+            let metrics = probe::get(address, "/metrics").await.unwrap_or_default();
+            let strain = Strain {
+                sync_ms: syncs.note(&metrics, clock.now_ms()),
+                limit: strain::limit(&metrics, volume.root()),
+            };
+            if std::mem::replace(&mut reported, strain.clone()) != strain
+                && to.send((start, Observation::Strain(strain))).await.is_err()
+            {
+                return;
+            }
+            let progress = probe::progress(&metrics);
             // A failed reading is no change of leader.
             if progress.is_some() && progress != before {
                 let [then, now] = [before, progress].map(|read| read.map(|read| read.leader_changes));

@@ -1,6 +1,6 @@
 //! Which members reach each other, and since when a server counts a peer as connected.
 
-use super::{At, BLACKHOLE_MS, Cluster, HEALTH_MS, INACTIVE};
+use super::{At, BLACKHOLE_MS, Cluster, HEALTH_MS, INACTIVE, Stuck};
 
 impl Cluster {
     /// Cuts or restores the link from one site to another.
@@ -21,6 +21,12 @@ impl Cluster {
         self.refresh_links();
     }
 
+    /// The process of a member gets stuck, or works again.
+    pub fn set_stuck(&mut self, at: At, stuck: Option<Stuck>) {
+        self.nodes[at].stuck = stuck;
+        self.refresh_links();
+    }
+
     /// Whether messages of member a arrive at member b.
     pub fn reaches(&self, a: At, b: At) -> bool {
         let (Some(from), Some(to)) = (self.nodes.get(a), self.nodes.get(b)) else {
@@ -28,6 +34,7 @@ impl Cluster {
         };
         from.running
             && to.running
+            && [from, to].iter().all(|node| matches!(node.stuck, None | Some(Stuck::Hung)))
             && (from.site == to.site || self.cut.get(from.site).is_none_or(|bits| bits & (1 << to.site) == 0))
             && !to.conf.gone.contains(&from.id)
             && to.trusts & from.root == from.root

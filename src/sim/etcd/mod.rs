@@ -118,6 +118,17 @@ impl Conf {
     }
 }
 
+/// The ways in which a process runs and is of no use. A restart ends each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stuck {
+    /// It answers nothing.
+    Frozen,
+    /// It answers and sends heartbeats, but accepts no entry, commits none and serves no read.
+    Hung,
+    /// Its connections to other members are dead; new ones would work.
+    Disconnected,
+}
+
 /// One member: its data directory and, while it runs, its process.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "each is one independent fact about a machine")]
@@ -150,6 +161,7 @@ pub struct Node {
     pub slow_disk: bool,
     /// Its disk stalls: it answers, and accepts no entries.
     pub stalled: bool,
+    stuck: Option<Stuck>,
     /// The root that has signed its peer certificates, as a bit; 0 = every member trusts it.
     pub root: u64,
     /// The roots that it has read at its start.
@@ -195,6 +207,16 @@ struct Active {
 const INACTIVE: Active = Active { since: 0, ends: 0 };
 
 impl Node {
+    /// How its process is stuck.
+    pub fn stuck(&self) -> Option<Stuck> {
+        self.stuck.filter(|_| self.running)
+    }
+
+    /// Whether it accepts no entries.
+    pub fn hangs(&self) -> bool {
+        self.stalled || self.stuck == Some(Stuck::Hung)
+    }
+
     /// The raft term.
     pub const fn term(&self) -> u64 {
         self.term
@@ -354,6 +376,7 @@ impl Cluster {
             intake: usize::MAX,
             slow_disk: false,
             stalled: false,
+            stuck: None,
             root: 0,
             trusts: u64::MAX,
             log: Vec::new(),
@@ -401,7 +424,7 @@ impl Cluster {
         }
         node.amnesia |= node.started && node.behind;
         node.disk = true;
-        node.running = true;
+        (node.running, node.stuck) = (true, None);
         node.started = true;
         node.leader = None;
         node.silent_since = Some(now);

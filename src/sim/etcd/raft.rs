@@ -286,7 +286,7 @@ impl Cluster {
             follower.forget_from(common);
         }
         let end =
-            from.log.len().min(common.saturating_add(if follower.stalled { 0 } else { follower.intake }));
+            from.log.len().min(common.saturating_add(if follower.hangs() { 0 } else { follower.intake }));
         if follower.slow_disk && end > common {
             follower.durable = common;
         }
@@ -305,7 +305,7 @@ impl Cluster {
     }
 
     fn commit(&mut self, leader: At) {
-        let Some(node) = self.nodes.get(leader) else {
+        let Some(node) = self.nodes.get(leader).filter(|node| node.stuck().is_none()) else {
             return;
         };
         let mut on_disk: [usize; 16] = [0; 16];

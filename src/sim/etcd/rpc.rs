@@ -207,6 +207,10 @@ impl Cluster {
                     return Err(Refusal::BadUrl);
                 }
                 self.may_add(at, *learner)?;
+                // etcd refuses when it applies the entry. That would use up the members of the model.
+                if *learner && self.max_learners == 0 {
+                    return Err(Refusal::TooManyLearners);
+                }
                 let id = self.salted_id(url);
                 if self.nodes.len() >= 32 {
                     return Err(Refusal::Unavailable); // one bit per member; no history gets near this limit
@@ -328,7 +332,12 @@ impl Cluster {
             .nodes
             .get(leader)
             .filter(|n| n.running && n.leader == Some(leader) && n.term == node.term)?;
-        if !self.both_ways(at, leader) || !self.has_quorum(leader) || !self.committed_in_term(leader) {
+        let is_stuck = node.stuck.or(lead.stuck).is_some();
+        if is_stuck
+            || !self.both_ways(at, leader)
+            || !self.has_quorum(leader)
+            || !self.committed_in_term(leader)
+        {
             return None;
         }
         // The member waits until it has applied what the leader had committed.

@@ -4,6 +4,7 @@ mod bootstrap;
 mod changes;
 mod deletion;
 mod evictions;
+mod half_broken;
 mod hibernation;
 mod leaving;
 mod maintenance;

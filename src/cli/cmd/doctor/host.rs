@@ -1,5 +1,7 @@
 //! Checks on this machine that need no agent: disk, certificates, etcd programs, and whether peer ports are reachable.
 
+mod port;
+
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use quorate_api::config::SiteConfig;
 use quorate_api::routes::{Routes, permits};
-use quorate_core::doctor::{Binary, Disk, File, Host, PeerPort};
+use quorate_core::doctor::{Binary, Disk, File, Host, PeerPort, PortFault};
 use quorate_core::id::{ObjectName, PeerUrl};
 use quorate_core::report::FederationReport;
 use quorate_link::causes::chain;
@@ -65,7 +67,11 @@ fn known_etcd_dir(state_dir: &Path) -> Option<PathBuf> {
 
 fn disk(folder: &Path) -> Option<Disk> {
     let stat = rustix::fs::statvfs(folder).ok()?;
-    Some(Disk { total: stat.f_blocks * stat.f_frsize, free: stat.f_bavail * stat.f_frsize })
+    Some(Disk {
+        total: stat.f_blocks * stat.f_frsize,
+        free: stat.f_bavail * stat.f_frsize,
+        free_inodes: quorate_link::host::free_inodes(folder),
+    })
 }
 
 /// Times of small synced writes, sorted, microseconds.
@@ -170,18 +176,15 @@ async fn probe(config: Option<&SiteConfig>, state_dir: &Path, report: &Federatio
         let roots = state_dir.join("pki/trust").join(&site).join("peer.crt");
         let pair = pair.clone();
         async move {
-            let result = async {
-                let tls = EtcdTls::load(roots, pair).map_err(|error| chain(&error))?;
-                let port = peer_port::PeerPort::new(&url, tls).map_err(|error| chain(&error))?;
-                let port = port.by(move || way.clone());
-                let response = tokio::time::timeout(PROBE, port.probe()).await;
-                response.map_err(|_| format!("no answer within {PROBE:?}"))?.map_err(|error| chain(&error))
+            let tls = EtcdTls::load(roots, pair).map_err(|error| chain(&error));
+            let port = tls.and_then(|tls| peer_port::PeerPort::new(&url, tls).map_err(|error| chain(&error)));
+            let result = match port {
+                Ok(port) => port::examine(port, way, &url).await,
+                Err(problem) => Err((problem, PortFault::Certificate)),
             };
-            let (rtt_us, problem) = match result.await {
-                Ok(found) => (Some(u64::try_from(found.rtt.as_micros()).unwrap_or(u64::MAX)), None),
-                Err(problem) => (None, Some(problem)),
-            };
-            PeerPort { site, url, rtt_us, problem }
+            let rtt_us = result.as_ref().ok().map(|rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX));
+            let (problem, fault) = result.err().unzip();
+            PeerPort { site, url, rtt_us, problem, fault }
         }
     });
     futures::future::join_all(probes).await
@@ -219,7 +222,8 @@ mod tests {
         let errors = async |config: &str| {
             let config = quorate_api::config::parse(config).unwrap();
             let mut host = collect(Some(&config), folder.path(), std::slice::from_ref(&report)).await;
-            (host.disk, host.fsync_us) = (Some(Disk { total: 64 << 20, free: 60 << 20 }), Vec::new());
+            (host.disk, host.fsync_us) =
+                (Some(Disk { total: 64 << 20, free: 60 << 20, free_inodes: None }), Vec::new());
             let agent = Ok(quorate_core::report::SiteReport::default());
             let facts = Facts { now: Clock::unix_seconds(), agent, host, federations: vec![report.clone()] };
             let errors = examine(&facts).into_iter().filter(|f| f.severity == Severity::Error);

@@ -88,6 +88,8 @@ fn it_reports_what_would_be_lost_and_takes_the_least() {
         volume: None,
         status: None,
         certificates_good: true,
+        health: None,
+        stuck: false,
     });
     let silent = Loss::of(&dead, &[&left], &[], None).unwrap_err();
     assert!(

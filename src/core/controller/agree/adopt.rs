@@ -201,6 +201,8 @@ impl Controller {
                 volume: None,
                 status,
                 certificates_good: true,
+                health: None,
+                stuck: false,
             }
         };
         self.listed().filter(|m| self.external(m)).map(report).collect()

@@ -12,7 +12,7 @@ use crate::federation::track::Frame;
 use crate::federation::view::{Desired, Maintenance, Pending, View};
 use crate::federation::{distance, seating};
 use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot};
-use crate::membership::placement::{self, Hysteresis};
+use crate::membership::placement::{Hysteresis, Placement};
 use crate::membership::step::Decision;
 use crate::membership::{address, plan};
 use crate::reason::{Code, Reason};
@@ -63,9 +63,9 @@ pub(crate) struct LastReconcile {
     /// How long other timers have fitted the round-trip times better, and those that have for long enough.
     steady: Steady,
     retimed: Option<Timing>,
-    /// How long another voter would have been the better leader, and the one that would for long enough.
-    hysteresis: Hysteresis,
-    leader: Option<MemberId>,
+    /// How long other voters would have been the better leader, and what follows from that.
+    pub(crate) hysteresis: Hysteresis,
+    pub(crate) placement: Placement,
     pub(crate) active: bool,
     /// Local clock at its start.
     pub(crate) reconciled_at: u64,
@@ -84,7 +84,7 @@ impl LastReconcile {
             steady: Steady::default(),
             retimed: None,
             hysteresis: Hysteresis::default(),
-            leader: None,
+            placement: Placement::Stays,
             active: true,
             reconciled_at: now,
             reachable: 0,
@@ -107,6 +107,8 @@ impl Controller {
             if let Some(layout) = self.layout().filter(|_| desired.adopts.is_some()) {
                 desired.slots = adopt::desired(desired.adopt_mode, &layout.slots, Some(&view));
             }
+            self.last.placement = self.place_leader(&view, &desired);
+            (desired.leader, desired.leader_cause) = self.due_move();
             let (members, voters) = (view.members.len(), view.voters().count());
             self.settings.bootstrap_limit.advance(&self.names.federation, members, voters, self.now);
             self.restarts.tokens.note(&view, self.now);
@@ -121,6 +123,7 @@ impl Controller {
             self.reclaim_space(&view);
             self.last.active = self.record.hibernated.is_none() && self.wants(&view, &desired);
             self.execute(&view, &desired);
+            self.take_over(&view, self.last.placement);
         } else {
             self.set_view(None);
             self.last.active = !rests;
@@ -191,6 +194,7 @@ impl Controller {
         let expected = self.sites();
         let frame = Frame {
             now: self.now,
+            unix_s: self.facts.unix_s,
             cluster: self.record.seeded.map(|s| s.cluster),
             removed: &self.record.removed,
             desired: Some(desired),
@@ -205,6 +209,7 @@ impl Controller {
         let (effective, layout) = (self.record.effective.as_ref()?, self.layout()?);
         let own = self.local_spec.as_ref();
         let lost_members = own.map(|own| own.lost_members.clone()).unwrap_or_default();
+        let (leader, leader_cause) = self.due_move();
         Some(Desired {
             generation: effective.generation,
             slots: adopt::desired(effective.spec.adopt_mode(), &layout.slots, self.view()),
@@ -222,7 +227,8 @@ impl Controller {
                 .map(|_| Schedule::of(effective.spec.backup.as_ref()).changes_s()),
             retimed: self.retimed(),
             url_changes: self.view().map(address::url_changes).unwrap_or_default(),
-            leader: self.last.leader,
+            leader,
+            leader_cause,
             deadline_ms: self.deadline_ms(),
             options: self.options()?,
             restarting: self.restarts.tokens.running(self.now),
@@ -231,8 +237,8 @@ impl Controller {
         })
     }
 
-    /// Tracks whether other timers would fit the round-trip times better for long enough, and whether another voter
-    /// would be the better leader. Only the leader's agent can act on it.
+    /// Tracks whether other timers would fit the round-trip times better for long enough. Only the leader's agent can
+    /// act on it.
     fn note_distance(&mut self) {
         let leads = self.view().is_some_and(|view| view.own_leads);
         let effective = self.record.effective.as_ref().filter(|e| leads && timing::is_auto(&e.spec));
@@ -240,8 +246,6 @@ impl Controller {
         let current = self.record.timing().unwrap_or_default();
         let (now, after) = (self.now, self.settings.placement_after_ms);
         self.last.retimed = self.last.steady.note(now, after, current, measured);
-        let better = self.view().and_then(placement::better);
-        self.last.leader = self.last.hysteresis.note(now, after, better);
     }
 
     /// The effective spec with the timers that are due, if the local CR is that very spec.
@@ -290,7 +294,7 @@ impl Controller {
     }
 
     /// Rule I14: 5 s + 2 x election + 4 x RTT.
-    pub(super) fn deadline_ms(&self) -> u64 {
+    pub(crate) fn deadline_ms(&self) -> u64 {
         let election =
             self.record.agreed().map_or(1_000, |spec| timing::timers(spec, self.record.timing()).1);
         timing::deadline_ms(election, self.observer.links.rtt_ms())
@@ -369,6 +373,7 @@ impl Controller {
             || self.space.active()
             || self.hibernating.is_some()
             || self.observer.links.cut_off()
+            || matches!(self.last.placement, Placement::Waits(one, _) if one.cause.is_fault())
             || !decided
     }
 }

@@ -114,8 +114,9 @@ impl Controller {
                 sites.dedup();
                 // One answer is enough: a lost message only costs another check.
                 let weights = sites.iter().map(|site| (site.clone(), 1)).collect();
+                let need = self.reachable(|site| sites.contains(site)).len().min(1);
                 self.ask(Purpose::Resolution, sites, &Question::Resolve(resolution), REPLY_TIMEOUT_MS);
-                self.hurry_after(Enough { weights, need: 1, awaited: Vec::new() });
+                self.hurry_after(Enough { weights, need, awaited: Vec::new() });
             }
         }
     }

@@ -13,6 +13,8 @@ use crate::reason::{Code, Reason};
 
 /// Delay after a membership step that was not taken; etcd itself requires some seconds between changes.
 const STEP_RETRY_MS: u64 = 500;
+/// The usual refusals of etcd end within so many attempts. Each one writes to the records of all sites.
+const QUICK_RETRIES: u8 = 30;
 /// A leader whose agent cannot execute hands leadership over at most once in this time.
 const STEP_ASIDE_MS: u64 = 10 * 60 * 1000;
 /// How long the slot of a dropped learner rests.
@@ -127,11 +129,6 @@ impl Controller {
         self.run.current.as_ref()?.machine.intent()
     }
 
-    /// The observation on which that intent was judged.
-    pub fn judged_on(&self) -> Option<&View> {
-        self.run.current.as_ref()?.machine.judged_on()
-    }
-
     /// Starts a run if this agent has something to execute.
     pub(super) fn execute(&mut self, view: &View, desired: &Desired) {
         let now = self.now;
@@ -165,13 +162,15 @@ impl Controller {
         }
     }
 
-    /// What the status reports in place of a step that keeps being given up (rule I21). A voter that is missing is the
-    /// cause for which its agent refuses, or does not answer.
-    pub(crate) fn failing_step(&self, view: &View) -> Option<Decision> {
-        let repeats = self.run.voided >= 3 && (self.run.active() || self.last.decision.step().is_some());
-        let refusal = self.run.last_refusal.as_ref().filter(|_| repeats)?;
+    /// Why the local executor keeps giving a step up (rule I21). A voter that is missing is the cause for which its agent
+    /// refuses, or does not answer.
+    pub(crate) fn failing_step(&self) -> Option<Reason> {
+        let view = self.view().filter(|view| view.own_leads && self.run.voided >= 3)?;
+        // Between two attempts the other sites may still show the last one as pending.
+        let goes_on = self.run.active() || self.last.decision.step().is_some() || view.open.is_some();
+        let refusal = self.run.last_refusal.as_ref().filter(|_| goes_on)?;
         let missing = view.voters().find(|m| matches!(m.liveness, Liveness::Unknown(_)));
-        Some(Decision::Wait(missing.map_or_else(|| refusal.clone(), |m| plan::missing(view, m))))
+        Some(missing.map_or_else(|| refusal.clone(), |m| plan::missing(view, m)))
     }
 
     /// Starts effects until one has to be awaited.
@@ -257,6 +256,7 @@ impl Controller {
                 self.applied(&kind, operation, &run.before);
             }
             Outcome::Moved(to) => {
+                (self.run.last_refusal, self.run.voided) = (None, 0);
                 self.note(Note::Intent("MoveLeader", "applied"));
                 self.event("LeaderMoved", format!("leadership moved to member {to} ({})", run.before));
             }
@@ -272,6 +272,9 @@ impl Controller {
             Outcome::Voided(kind, reason) => {
                 self.note(Note::Intent(kind.name(), "void"));
                 self.run.voided = self.run.voided.saturating_add(1);
+                if self.run.voided > QUICK_RETRIES {
+                    self.run.again_at = now + 10 * STEP_RETRY_MS;
+                }
                 self.refusal(&reason, || format!("{kind} was given up: {reason}"));
             }
             Outcome::Interrupted(reason) => {
@@ -280,6 +283,7 @@ impl Controller {
                 if reason.code == Code::NotAcknowledged {
                     self.run.lonely_since.get_or_insert(now);
                 }
+                self.run.voided = self.run.voided.saturating_add(run.moving.into());
                 self.refusal(&reason, || format!("the step is interrupted: {reason}"));
                 self.run.stuck = Some(reason);
             }
@@ -319,8 +323,8 @@ impl Controller {
             .is_some_and(|old| old.code == reason.code && old.site == reason.site);
         if !known {
             self.event("StepWaits", text());
-            self.run.last_refusal = Some(reason.clone());
         }
+        self.run.last_refusal = Some(reason.clone());
     }
 
     /// Tracks whether this agent leads and wants a step but reaches too few agents, and who could lead instead.
@@ -368,7 +372,8 @@ impl Controller {
 
     /// Announces a planned leader change to the other sites before the call.
     pub(super) fn note_move(&mut self, to: MemberId) {
-        self.tracker.expect_leader_change(to, self.now);
+        let (better, cause) = self.due_move();
+        self.tracker.expect_leader_change(to, cause.filter(|_| better == Some(to)), self.now);
         self.restarts.tokens.hand_over(to, self.now);
         self.publish_if_changed();
     }

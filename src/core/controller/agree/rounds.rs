@@ -126,7 +126,12 @@ impl Controller {
     /// The newest round ends early once so many have agreed.
     pub(super) fn hurry_after(&mut self, enough: Enough) {
         if let Some(round) = self.rounds.open.last_mut() {
-            round.enough = Some(enough);
+            // A single voter needs no other site, and a silent one must not cost more than one that refuses.
+            if enough.reached(&round.replies) {
+                round.until = round.until.min(self.now + GRACE_MS);
+            } else {
+                round.enough = Some(enough);
+            }
         }
     }
 

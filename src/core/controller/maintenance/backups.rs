@@ -1,14 +1,18 @@
 //! Assigns the local backups their job, and lets steps wait for an audit of the files.
 
 use crate::backup::staging::{self, Stage};
-use crate::backup::{self, Assignment, BackupJob, Copies, Earlier, Leader, Role, Run, Wanted, Work};
+use crate::backup::{
+    self, Assignment, BackupJob, Copies, Earlier, Leader, Role, Run, Schedule, Wanted, Work, maker,
+};
 use crate::ballot::{Ballot, Source};
 use crate::controller::{Command, Controller};
 use crate::federation::change::Change::Remove;
 use crate::federation::member::{Incarnation, IncarnationState, Mark, Origin};
 use crate::federation::spec::{LocalCopies, RestoreSpec};
 use crate::federation::view::{Desired, REACHABLE_MS, View};
+use crate::federation::witness;
 use crate::id::{Epoch, Revision, SiteName, Slot, Uid};
+use crate::lasting::Lasting;
 use crate::membership::step::{Decision, StepKind};
 use crate::reason::{Code, Reason};
 use crate::recovery;
@@ -25,6 +29,9 @@ pub(crate) struct Assigned {
     job: Option<BackupJob>,
     /// The local member that was leader last, and the local clock then.
     led: Option<(Slot, u64)>,
+    /// For how long the site of the leader has made no backups, and the local member that is backed up instead.
+    unmade: Lasting<()>,
+    stand_in: Option<Slot>,
     /// The request for the last backup before a rollback.
     pub(crate) last_request: Option<Wanted>,
 }
@@ -63,6 +70,7 @@ impl Controller {
             return;
         }
         let view = self.last.view.clone();
+        self.backups.stand_in = self.stand_in(view.as_deref());
         let assignment = self.assignment(view.as_deref());
         let mut job = BackupJob {
             leader: self.backed_up(&assignment.role, view.as_deref()),
@@ -90,6 +98,15 @@ impl Controller {
             self.backups.job = Some(job.clone());
             self.commands.push(Command::Backups(Box::new(job)));
         }
+    }
+
+    fn stand_in(&mut self, view: Option<&View>) -> Option<Slot> {
+        let slot = view.and_then(|view| maker::stand_in(&witness::seen(view)).cloned());
+        self.backups.unmade.note(self.now, slot.iter().map(drop));
+        let interval_s = Schedule::of(self.record.effective.as_ref()?.spec.backup.as_ref()).changes_s();
+        slot.filter(|_| {
+            self.backups.unmade.ms(&(), self.now) >= Some(interval_s.min(maker::STAND_IN_S) * 1_000)
+        })
     }
 
     /// The data to prepare, until the seed runs.
@@ -181,6 +198,7 @@ impl Controller {
             return Role::Hold;
         }
         let leading = self.observer.leading().filter(|_| view.is_some_and(|view| view.own_leads));
+        let leading = leading.or(self.backups.stand_in.as_ref());
         // The epoch of a requested restore does not exist yet.
         let same_epoch = self.backups_of().is_some_and(|(_, epoch)| epoch == self.record.epoch);
         match (self.sealing().or_else(|| leading.cloned()), &mut self.backups.led) {
@@ -196,14 +214,15 @@ impl Controller {
         }
     }
 
-    /// The member that is backed up, if it answers as a leader whose data are not in doubt, or is being sealed.
+    /// The member that is backed up, if it answers as a leader whose data are not in doubt, stands in, or is being sealed.
     fn backed_up(&self, role: &Role, view: Option<&View>) -> Option<Leader> {
         let Role::Save(slot) = role else { return None };
         let sealing = self.sealing().is_some();
+        let chosen = sealing || self.backups.stand_in.as_ref() == Some(slot);
         let status =
-            self.observer.status(slot).filter(|_| sealing || self.observer.leading() == Some(slot))?;
+            self.observer.status(slot).filter(|_| chosen || self.observer.leading() == Some(slot))?;
         let alone = view.is_some_and(|view| view.voters().count() == 1);
-        if !(sealing
+        if !(chosen
             || alone
             || self.observer.comparisons.trust_leader((status.member, status.term), self.now))
         {

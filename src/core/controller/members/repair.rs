@@ -1,61 +1,130 @@
 //! Repairs local members for which the token cannot help, as [`stuck`] and [`stranded`] decide.
 
 use crate::controller::members::local::OnSuccess;
-use crate::controller::{Action, Controller};
-use crate::federation::member::{Incarnation, Process};
+use crate::controller::{Action, Controller, Note};
+use crate::federation::member::{Incarnation, MemberReport, Process};
+use crate::federation::view::View;
 use crate::id::IncarnationId;
+use crate::lasting::Lasting;
 use crate::membership::stranded;
 use crate::reason::Code;
-use crate::restart::stuck;
+use crate::restart::stuck::{self, Cause, Progress};
 
 /// Delay before a volume that was given up is given up again, which the host takes a moment to report.
 const ABANDON_RETRY_MS: u64 = 10_000;
+/// For so long a restart doubles the wait for the next one.
+const RESTARTS_MS: u64 = 60 * 60 * 1000;
 
 /// The state of these repairs.
 #[derive(Debug, Default)]
 pub(crate) struct Repairing {
-    /// The stuck members, each with the local clock since when, and its restarts meanwhile.
-    stuck: Vec<(IncarnationId, u64, u32)>,
+    /// The running etcds, each with the number of its start.
+    running: Vec<((IncarnationId, u64), Progress)>,
+    /// For how long a restart may have helped.
+    causes: Lasting<(IncarnationId, Cause)>,
+    /// The local clock at the recent restarts.
+    restarts: Vec<u64>,
     /// Why a volume is not given up yet.
     refused: Option<Code>,
     abandon_at: u64,
 }
 
-impl Controller {
-    /// The election timeout of a member that is stuck.
-    fn stuck_with(&self, i: &Incarnation) -> Option<u32> {
-        let (view, spec) = (self.view()?, &self.record.effective.as_ref()?.spec);
-        let report = self.facts.reports.iter().find(|report| report.slot == i.slot)?;
-        let runs = report.process == Process::Running && report.incarnation.as_ref()?.id == i.id;
-        let unread = self.facts.roots.unread(self.held(&i.slot)?).any(|site| spec.has_site(site));
-        let stuck =
-            runs && unread && stuck::serves_nothing(view, i.member?, self.observer.statuses.get(&i.slot));
-        Some(report.options.as_ref().filter(|_| stuck)?.election_ms)
+impl Repairing {
+    fn progress(&self, id: IncarnationId) -> Option<&Progress> {
+        self.running.iter().find(|((known, _), _)| *known == id).map(|(_, progress)| progress)
     }
 
-    /// Restarts a member that serves nothing, so that it reads the CA roots of its site.
+    /// Whether some local etcd serves nothing at present.
+    pub(crate) fn watches(&self, now: u64) -> bool {
+        self.running.iter().any(|(_, progress)| progress.idle_ms(now).is_some())
+    }
+}
+
+impl Controller {
+    /// The report of a running etcd, and its election timeout.
+    fn running_etcd(&self, i: &Incarnation) -> Option<(&MemberReport, u32)> {
+        let report = self.facts.reports.iter().find(|report| report.slot == i.slot)?;
+        let runs = report.process == Process::Running && report.incarnation.as_ref()?.id == i.id;
+        Some((report, report.options.as_ref().filter(|_| runs)?.election_ms))
+    }
+
+    /// Whether a local member has served nothing for ten election timeouts.
+    pub(crate) fn is_stuck(&self, i: &Incarnation) -> bool {
+        let idle_ms = self.repairing.progress(i.id).and_then(|progress| progress.idle_ms(self.now));
+        self.running_etcd(i)
+            .is_some_and(|(_, election_ms)| idle_ms >= Some(stuck::wait_ms(election_ms, 0, 0)))
+    }
+
+    /// The progress of the running etcds after the last poll.
+    fn progress(&self) -> Vec<((IncarnationId, u64), Progress)> {
+        let planned = self.hibernation().is_some() || self.facts.maintenance || self.defragments();
+        let noted = |i: &Incarnation| {
+            let start = (i.id, self.running_etcd(i)?.0.starts);
+            let known = self.repairing.running.iter().find(|(known, _)| *known == start);
+            let mut progress = known.map(|(_, progress)| *progress).unwrap_or_default();
+            progress.note(
+                self.observer.status(&i.slot),
+                planned || self.observer.leading() == Some(&i.slot),
+                self.now,
+            );
+            Some((start, progress))
+        };
+        let mut all: Vec<_> = self.record.incarnations.iter().filter_map(noted).collect();
+        all.shrink_to_fit();
+        all
+    }
+
+    /// Why a restart may help a member that serves nothing.
+    fn stuck_for(&self, view: &View, i: &Incarnation) -> Option<Cause> {
+        let (spec, (report, _), member) =
+            (&self.record.effective.as_ref()?.spec, self.running_etcd(i)?, i.member?);
+        let unread = self
+            .held(&i.slot)
+            .is_some_and(|held| self.facts.roots.unread(held).any(|site| spec.has_site(site)));
+        if unread && stuck::serves_nothing(view, member, self.observer.status(&i.slot)) {
+            return Some(Cause::Roots);
+        }
+        let is_paused = self.local_spec.as_ref().is_some_and(|own| own.paused);
+        let progress = self.repairing.progress(i.id).filter(|_| report.health.is_some() && !is_paused)?;
+        if progress.led && progress.idle_ms(self.now).is_some() {
+            return Some(Cause::Leads);
+        }
+        let voters = view.list.as_ref().map(|list| list.voters().count()).or(self.record.voters);
+        stuck::is_majority(view, member, voters.or_else(|| Some(self.layout()?.voters()))?)
+            .then_some(Cause::Majority)
+    }
+
+    /// Restarts a member that serves nothing, where that may help.
     pub(crate) fn restart_stuck_member(&mut self) {
-        let before = std::mem::take(&mut self.repairing.stuck);
-        if self.hibernation().is_some() || self.at_rest() {
-            return;
-        }
-        let mut next = None;
-        for i in &self.record.incarnations {
-            let Some(election_ms) = self.stuck_with(i) else { continue };
-            let known = before.iter().find(|(id, ..)| *id == i.id);
-            let (_, mut since, mut restarts) = known.copied().unwrap_or((i.id, self.now, 0));
-            let earlier =
-                self.layout().map_or(0, |layout| layout.slots.iter().filter(|slot| **slot < i.slot).count());
-            let due = self.now >= since + stuck::wait_ms(election_ms, earlier, restarts);
-            if due && next.is_none() && self.local.free(self.now) {
-                (next, since, restarts) = (Some((i.slot.clone(), i.id)), self.now, restarts + 1);
+        self.repairing.running = self.progress();
+        let (now, view) = (self.now, self.view().filter(|_| self.hibernation().is_none()));
+        let cause = |i: &Incarnation| Some((i.id, self.stuck_for(view?, i)?));
+        let causes: Vec<_> = self.record.incarnations.iter().filter_map(cause).collect();
+        self.repairing.causes.note(now, causes.iter().copied());
+        self.repairing.restarts.retain(|at| now.saturating_sub(*at) < RESTARTS_MS);
+        let restarts = u32::try_from(self.repairing.restarts.len()).unwrap_or(u32::MAX);
+        let due = causes.into_iter().filter(|_| self.local.free(now)).find_map(|(id, cause)| {
+            let i = self.record.incarnation(id)?;
+            let election_ms = self.running_etcd(i)?.1;
+            // There is one leader, so it needs no turn.
+            let slots =
+                self.layout().filter(|_| cause != Cause::Leads).into_iter().flat_map(|layout| &layout.slots);
+            let wait_ms = stuck::wait_ms(election_ms, slots.filter(|slot| **slot < i.slot).count(), restarts);
+            (self.repairing.causes.ms(&(id, cause), now)? >= wait_ms)
+                .then(|| (i.slot.clone(), id, cause, election_ms))
+        });
+        let Some((slot, id, cause, election_ms)) = due else { return };
+        self.repairing.restarts.push(now);
+        self.repairing.causes = Lasting::default();
+        self.note(Note::Refusal(Code::MemberStuck.name()));
+        self.event("Restarting", format!("{slot}: {}", cause.text()));
+        let action = match cause {
+            Cause::Roots => Action::Restart { slot, id, defragment: false },
+            Cause::Leads | Cause::Majority => {
+                Action::RestartStuck(slot, id, stuck::wait_ms(election_ms, 0, 0) / 2)
             }
-            self.repairing.stuck.push((i.id, since, restarts));
-        }
-        if let Some((slot, id)) = next {
-            self.event("Restarting", format!("{slot}: it has no leader, and reads the current CA roots"));
-            self.act(OnSuccess::Other("restart"), Action::Restart { slot, id, defragment: false });
-        }
+        };
+        self.act(OnSuccess::Other("restart"), action);
     }
 
     /// Gives up the volume of a member whose node was deleted.

@@ -6,7 +6,9 @@ use smol_str::SmolStr;
 
 use crate::controller::{Command, Controller, Due, Target};
 use crate::federation::distance::{Distance, Window};
-use crate::federation::observed::{Link, ListedMember, LocalMember, MemberList, PROBE_MS, PeerLink, Reached};
+use crate::federation::observed::{
+    Link, ListedMember, LocalMember, MemberList, PROBE_MS, PeerLink, Reached, Unreliable,
+};
 use crate::federation::view::{REACHABLE_MS, View};
 use crate::id::{MemberId, PeerUrl, SiteName};
 use crate::membership::safety::PROVEN_MS;
@@ -16,6 +18,14 @@ const ACTIVE_MS: u64 = 1_000;
 const IDLE_MS: u64 = 15_000;
 /// A slower probe is a miss: three of them must fit into the 5 s of `alive`.
 const LIMIT_MS: u64 = 1_500;
+/// A new connection is tried at this interval, and at the shorter one without a quorum or after a failure.
+const CONNECT_MS: u64 = 120_000;
+const RECONNECT_MS: u64 = 5_000;
+/// An answer is late if it takes so much longer than the fastest one, microseconds.
+const LATE_US: u32 = 300_000;
+/// A link is unreliable if it has failed so often, or so many probes were late.
+const OUTAGES: u32 = 5;
+const LATE: u32 = 16;
 /// The age of a link is capped: more proves nothing, and a number that always grows would be a change each second.
 const GOOD_CAP_MS: u64 = 2 * PROVEN_MS;
 
@@ -34,6 +44,14 @@ struct Row {
     probed_at: Option<u64>,
     probing: bool,
     due: u64,
+    /// One bit for each of the last probes.
+    lost: u64,
+    late: u64,
+    /// The local clock when a new connection was tried last, and whether that has failed.
+    connected_at: Option<u64>,
+    refuses_new: bool,
+    /// It has failed once.
+    doubted: bool,
 }
 
 impl Row {
@@ -53,7 +71,12 @@ impl Row {
     fn end(&mut self, now: u64, rtt_us: Option<u32>) {
         self.probing = false;
         self.probed_at = Some(now);
+        let least_us = self.distance.published().map_or(u32::MAX, |distance| distance.least_us);
+        self.lost = self.lost << 1 | u64::from(rtt_us.is_none());
+        self.late = self.late << 1 | u64::from(rtt_us > Some(least_us.saturating_add(LATE_US)));
         let Some(rtt) = rtt_us else {
+            // The next probe has a new connection.
+            (self.connected_at, self.refuses_new, self.doubted) = (None, false, false);
             self.misses = self.misses.saturating_add(1).min(1_000);
             self.good_since = None;
             return;
@@ -68,7 +91,30 @@ impl Row {
         let stale = self.probed_at.is_none_or(|at| now.saturating_sub(at) > PROBE_MS);
         let (rtt_us, least_us) =
             self.distance.published().map_or((0, 0), |distance| (distance.rtt_us, distance.least_us));
-        Link { member, misses: self.misses, good_ms, rtt_us, least_us, stale }
+        let count = |bits: u64| u8::try_from(bits.count_ones()).unwrap_or(u8::MAX);
+        let outages = (self.lost & !(self.lost >> 1)).count_ones();
+        let unreliable = (outages >= OUTAGES || self.late.count_ones() >= LATE)
+            .then(|| Unreliable { lost: count(self.lost), late: count(self.late) });
+        Link {
+            member,
+            misses: self.misses,
+            good_ms,
+            rtt_us,
+            least_us,
+            stale,
+            refuses_new: self.refuses_new,
+            unreliable,
+        }
+    }
+
+    /// Records the attempt to open a new connection beside one that works; false if none is due.
+    fn begin_connection(&mut self, now: u64, is_urgent: bool) -> bool {
+        let period = if is_urgent || self.refuses_new { RECONNECT_MS } else { CONNECT_MS };
+        let due = self.good_since.is_some() && now >= *self.connected_at.get_or_insert(now) + period;
+        if due {
+            self.connected_at = Some(now);
+        }
+        due
     }
 }
 
@@ -93,6 +139,23 @@ impl Links {
     /// Whether the peer port of a member is reachable from here.
     pub(crate) fn reaches(&self, member: MemberId, now: u64) -> bool {
         self.listed.get(&member).is_some_and(|row| row.link(member, now).up())
+    }
+
+    /// Takes the result of the attempt to open a new connection.
+    pub(crate) fn connected(&mut self, member: MemberId, connected: bool, now: u64) -> Due {
+        let Some(row) = self.listed.get_mut(&member) else { return Due::Nothing };
+        // A member that has just ended refuses it too, so a failure counts only when it is repeated at once.
+        if !connected && !row.refuses_new && !std::mem::replace(&mut row.doubted, true) {
+            row.connected_at = Some(now.saturating_sub(CONNECT_MS - RECONNECT_MS));
+            return Due::Nothing;
+        }
+        let refuses = !connected && row.misses == 0;
+        row.doubted = false;
+        if std::mem::replace(&mut row.refuses_new, refuses) == refuses {
+            Due::Nothing
+        } else {
+            Due::Reconcile
+        }
     }
 
     /// The probes of new URLs, for the local observation.
@@ -125,14 +188,17 @@ impl Controller {
 
     pub(super) fn probe(&mut self) {
         let period = if self.is_active() { ACTIVE_MS } else { IDLE_MS };
-        let list = self.probed_list();
+        let (list, is_lost) = (self.probed_list(), self.view().is_some_and(|view| !view.has_quorum()));
         self.observer.links.listed.retain(|id, _| list.get(*id).is_some());
         for member in list.iter() {
             let Some(target) = self.target(member) else { continue };
             let row = self.observer.links.listed.entry(member.id).or_default();
             // After a miss the next probe does not wait for a quarter of a minute.
             if row.begin(self.now, if row.misses > 0 { ACTIVE_MS } else { period }) {
+                let connects = row.begin_connection(self.now, is_lost);
                 let limit_ms = self.probe_limit_ms(&target.site);
+                self.commands
+                    .extend(connects.then(|| Command::Connect(Box::new(target.clone()), 2 * limit_ms)));
                 self.commands.push(Command::Probe(Box::new(target), limit_ms));
             }
         }
@@ -184,7 +250,7 @@ impl Controller {
         }
     }
 
-    pub(super) fn target(&self, member: &ListedMember) -> Option<Target> {
+    pub(crate) fn target(&self, member: &ListedMember) -> Option<Target> {
         let known = self.view().and_then(|view| view.site_of(member.id)).cloned();
         let reported = || member.peer_url.slot(&self.names.federation.name).map(|(site, _)| site);
         let site = known.or_else(reported).or_else(|| self.adopts().map(|adopt| adopt.cluster.clone()))?;

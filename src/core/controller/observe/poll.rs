@@ -7,7 +7,7 @@ use super::compare::Comparisons;
 use super::links::Links;
 use crate::compaction::History;
 use crate::controller::{Address, Command, Controller, Due, Sampled};
-use crate::federation::member::{Incarnation, IncarnationState, Left, Process};
+use crate::federation::member::{Health, Incarnation, IncarnationState, Left, Process};
 use crate::federation::observed::{
     Blocker, LeaderClaim, ListedMember, LocalMember, MemberList, SiteObservation, Status,
 };
@@ -32,6 +32,8 @@ pub(crate) struct Observer {
     /// Local clock at which `statuses` and `claim` were true.
     pub(crate) true_at: u64,
     sampling: bool,
+    /// The list of a follower is being read, or has failed a moment ago: it is not read again before this time.
+    list_due: u64,
     due: u64,
     pub(crate) links: Links,
     pub(crate) comparisons: Comparisons,
@@ -105,6 +107,8 @@ fn lost(i: &Incarnation, listed: &PeerUrl) -> LocalMember {
         volume: None,
         status: None,
         certificates_good: false,
+        health: None,
+        stuck: false,
     }
 }
 
@@ -116,11 +120,35 @@ impl Controller {
             self.observer.due = self.now + if self.is_active() { SAMPLE_ACTIVE_MS } else { SAMPLE_IDLE_MS };
             self.commands.push(Command::Sample(self.running(), self.declares().cloned().map(Box::new)));
         }
+        self.witness_list();
         self.probe();
         self.probe_moves();
         self.compare();
         self.disarm();
         self.compact();
+    }
+
+    /// Reads the member list at a local follower, if that has another one and the agent of the leader reports none.
+    fn witness_list(&mut self) {
+        let Some(view) =
+            self.view().filter(|view| view.witness.is_some() && self.now >= self.observer.list_due)
+        else {
+            return;
+        };
+        let known = view.list.as_ref().map(MemberList::digest);
+        let differs = |status: &Status| status.reads_through().is_some() && status.list != known;
+        let found =
+            self.observer.statuses.iter().find(|(slot, status)| !slot.is_external() && differs(status));
+        if let Some(slot) = found.map(|(slot, _)| slot.clone()) {
+            self.observer.list_due = self.now + REACHABLE_MS;
+            self.commands.push(Command::List(slot));
+        }
+    }
+
+    pub(crate) fn witnessed(&mut self, list: Option<&MemberList>) {
+        if let Some(list) = list.filter(|_| self.view().is_some_and(|view| view.witness.is_some())) {
+            self.tracker.witness_list(list, self.now);
+        }
     }
 
     /// The local slots whose supervisors' samples replace a poll now, once each has sent one. That is enough while the
@@ -183,7 +211,9 @@ impl Controller {
     }
 
     fn observation(&self) -> SiteObservation {
-        let blocked_by = self.blocked_by();
+        let (blocked_by, (moved, moved_for)) = (self.blocked_by(), self.tracker.moved());
+        let sites = self.view().into_iter().flat_map(|view| &view.sites);
+        let silent = sites.filter(|site| !site.reachable() && site.name != self.names.site);
         let offers =
             |layout| node::offers(&self.record, layout, &self.names.site, &self.facts.reports, &self.urls());
         SiteObservation {
@@ -204,7 +234,10 @@ impl Controller {
             has_data: self.missing.is_some() || !self.record.incarnations.is_empty(),
             seen: self.tracker.seen(),
             held_up: blocked_by,
-            moved: self.tracker.moved(),
+            moved,
+            moved_for,
+            unreachable: silent.map(|site| site.name.clone()).collect(),
+            failing: self.failing_step().map(Box::new),
             handover: self.restarts.tokens.handover(),
             blocked: self.blockers().collect(),
             endpoints: self.facts.endpoints.clone(),
@@ -276,6 +309,8 @@ impl Controller {
                 volume: here.and_then(|r| r.volume),
                 status: self.observer.statuses.get(&i.slot).filter(shown).cloned(),
                 certificates_good: *certificates_good,
+                health: here.and_then(|r| r.health.clone()).filter(|health| **health != Health::default()),
+                stuck: self.is_stuck(i),
             })
         };
         incarnations.filter_map(member).chain(self.external_members()).collect()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::events::Events;
-use super::status;
+use super::{leadership, status};
 use crate::backup::Earlier;
 use crate::condition::{Status, endpoints};
 use crate::controller::{Command, Controller, Publication};
@@ -11,9 +11,11 @@ use crate::federation::member::{MemberReport, Process};
 use crate::federation::observed::SiteObservation;
 use crate::federation::spec::Spec;
 use crate::federation::view::{Desired, View};
+use crate::federation::witness;
 use crate::id::{Digest, MemberId, SiteName};
+use crate::membership::step::Decision;
 use crate::reason::{Code, Reason};
-use crate::{isolation, recovery, remedy};
+use crate::{isolation, recovery, remedy, warning};
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
 const STATUS_ACTIVE_MS: u64 = 1_000;
@@ -149,12 +151,14 @@ impl Controller {
         } else if self.hibernation().is_some() {
             status::hibernating(&self.names, &self.record, self.view().zip(desired.as_ref()))
         } else if let Some((view, desired)) = self.last.view.as_ref().zip(desired.as_ref()) {
+            let executor = view.leader.and_then(|id| view.reachable(view.site_of(id)?));
+            let failing = executor.and_then(|site| site.failing.as_deref()).cloned().map(Decision::Wait);
             status::bootstrapped_status(
                 &self.names,
                 &self.record,
                 view,
                 desired,
-                self.failing_step(view).as_ref().unwrap_or(&self.last.decision),
+                failing.as_ref().unwrap_or(&self.last.decision),
                 self.restarts.refused.as_ref(),
             )
         } else {
@@ -181,9 +185,9 @@ impl Controller {
             Some(site) => status::without_peer(status, &site),
             None => status,
         };
-        let untrusted =
+        let takes_part =
             |reason: &&Reason| reason.site.as_ref().is_some_and(|site| self.others().contains(site));
-        let status = match self.facts.untrusted.iter().find(untrusted).filter(|_| !self.at_rest()) {
+        let status = match self.facts.untrusted.iter().find(takes_part).filter(|_| !self.at_rest()) {
             Some(reason) => status::without_trust(status, reason),
             None => status,
         };
@@ -198,8 +202,17 @@ impl Controller {
         let running = self.view().filter(|_| !self.at_rest() && self.hibernation().is_none());
         let isolation = running.and_then(isolation::status).map(Box::new);
         let authentication = running.and_then(isolation::authentication);
+        let seen = running.map(witness::seen);
+        let duplicates = self.facts.duplicates.iter().filter(takes_part).cloned();
+        let warnings = duplicates.chain(seen.iter().flat_map(|view| warning::of(view, self.facts.unix_s)));
+        let prefer = self.record.effective.as_ref().map_or(&[][..], |one| one.spec.preferred_leaders());
+        let leadership = seen.as_deref().zip(desired.as_ref()).and_then(|(view, desired)| {
+            leadership::status(&self.names, view, desired, prefer, self.last.placement).map(Box::new)
+        });
         Published {
             status: Status {
+                warnings: warnings.map(Into::into).collect(),
+                leadership,
                 endpoints,
                 isolation,
                 authentication,

@@ -16,7 +16,7 @@ pub struct RemoteMembers {
     pub slots: Option<Vec<Slot>>,
     /// The slots of the remote members that applications here may use ([`trust::fallbacks`]).
     pub fallbacks: Option<Vec<Slot>>,
-    /// The local slots whose members are about to be removed while others serve: clients must leave them first.
+    /// The local slots whose members are slow or about to be removed, while others serve: clients must leave them.
     pub leaves: Vec<Slot>,
 }
 
@@ -28,10 +28,11 @@ impl Controller {
         }
         let led = self.last.view.as_ref().filter(|view| view.leader.is_some());
         let fallbacks = led.map(|view| trust::fallbacks(view, &self.names.site));
-        let leaves = led
+        let mut leaves = led
             .zip(self.desired())
             .map(|(view, desired)| self.about_to_leave(view, &desired))
             .unwrap_or_default();
+        leaves.extend(led.into_iter().flat_map(|view| self.passed_by(view, &leaves)).collect::<Vec<_>>());
         RemoteMembers { endpoints: self.remote_endpoints(), slots: self.all_slots(), fallbacks, leaves }
     }
 
@@ -44,6 +45,21 @@ impl Controller {
         }
         let slots = safety::leaving(view, desired).filter_map(|member| member.slot.clone());
         slots.filter(|slot| slot.site == self.names.site).collect()
+    }
+
+    /// The local slots whose members are slow, while applications here can reach a voter that is not.
+    fn passed_by(&self, view: &View, leaving: &[Slot]) -> Vec<Slot> {
+        let serves = |slot: &Slot| {
+            let is_open = |endpoint: &MemberEndpoint| endpoint.slot == *slot && !endpoint.clients.is_empty();
+            slot.site == self.names.site && !leaving.contains(slot)
+                || self.remote_endpoints().iter().any(is_open)
+        };
+        let slots = |slow: bool| {
+            let voters =
+                view.voters().filter(move |m| m.liveness.alive() && view.slow.contains(&m.id) == slow);
+            voters.filter_map(|m| m.slot.as_ref())
+        };
+        slots(true).filter(|slot| slot.site == self.names.site && slots(false).any(serves)).cloned().collect()
     }
 
     /// The sites whose applications use this etcd: those of its specs, until it is deleted at every site or leaves this one.

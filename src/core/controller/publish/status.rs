@@ -7,10 +7,12 @@ use crate::condition::{
 use crate::controller::Names;
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{AgedObservation, AlarmKind, LocalMember, SiteObservation};
+use crate::federation::status::RestartsStatus;
 use crate::federation::view::{Desired, MemberView, SiteView, View};
+use crate::federation::witness;
 use crate::id::{Generation, MemberId, SiteName};
 use crate::intent::record::Record;
-use crate::membership::quorum::{Arithmetic, arithmetic};
+use crate::membership::quorum::{Arithmetic, arithmetic, quorum};
 use crate::membership::step::Decision;
 use crate::membership::{hibernation, plan};
 use crate::reason::{Code, Reason};
@@ -155,7 +157,11 @@ pub(super) fn bootstrapped_status(
     refused: Option<&Reason>,
 ) -> Status {
     let (plan, _) = plan::plan(view, desired);
-    let decision = &seen_by_the_executor(view, desired, decision);
+    let decision = seen_by_the_executor(view, desired, decision);
+    // The planner needs a majority that its agents can vouch for. For users a read is proof enough.
+    let is_lost = decision.reason().is_some_and(|reason| reason.code == Code::QuorumLost);
+    let decision = &witness::unmanaged(view).filter(|_| is_lost).map_or(decision, Decision::Wait);
+    let (executor, view) = (view.leader.and_then(|id| view.site_of(id)), &*witness::seen(view));
     let lost = data_lost(view);
     let recorded = from_record(names, record);
     // An intent that waits for an alarm may be pending only at other sites, and the remedy needs its operation.
@@ -170,7 +176,7 @@ pub(super) fn bootstrapped_status(
             None => remembered(names, view),
         },
         leader: view.leader.map(|id| id.to_string()),
-        executor: view.leader.and_then(|id| view.site_of(id)).map(ToString::to_string),
+        executor: executor.map(ToString::to_string),
         plan: [condition::plan_lines(&plan), progress::plan(&names.federation, view, desired)].concat(),
         maintenance: progress::status(&names.federation, view, desired, refused),
         alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
@@ -193,10 +199,15 @@ pub(super) fn bootstrapped_status(
 
 /// Without a member list the view has no voters to count: the record tells how many there are.
 fn without_list(mut status: Status, record: &Record, view: &View, desired: &Desired) -> Status {
-    let counted = Arithmetic::new(record.voters.unwrap_or(desired.slots.len()), 0);
+    let voters = record.voters.unwrap_or(desired.slots.len());
+    let counted = Arithmetic::new(voters, if view.has_quorum() { quorum(voters) } else { 0 });
     let (nothing, known) = (arithmetic(view).to_string(), counted.to_string());
     let now = &mut status.arithmetic;
-    (now.voters, now.quorum, now.margin) = (counted.voters, counted.quorum, counted.margin());
+    (now.voters, now.alive, now.quorum, now.margin) =
+        (voters, counted.alive, counted.quorum, counted.margin());
+    for condition in &mut status.conditions {
+        condition.message = condition.message.replace(&nothing, &known);
+    }
     let Some(before) = status.reason.clone().filter(|reason| reason.code == Code::QuorumLost) else {
         return status;
     };
@@ -205,8 +216,7 @@ fn without_list(mut status: Status, record: &Record, view: &View, desired: &Desi
     let reason = Reason { member: down.and_then(|m| m.member), ..before.clone() };
     let reason = reason.maybe_site(down.map(|m| &m.slot.site).or(silent)).numbers(0, counted.quorum as u64);
     for condition in &mut status.conditions {
-        condition.message =
-            condition.message.replace(&nothing, &known).replace(&before.to_string(), &reason.to_string());
+        condition.message = condition.message.replace(&before.to_string(), &reason.to_string());
     }
     Status { decision: reason.to_string(), reason: Some(reason), ..status }
 }
@@ -285,6 +295,12 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
         let (state, reason) = match (&m.state, &m.process) {
             (IncarnationState::Lost, _) => ("dead", Some(Code::DataLost.name().to_owned())),
             (_, Process::Quarantined(reason)) => ("unknown", Some(reason.to_string())),
+            _ if view.has_quorum()
+                && view.reachable(&m.slot.site).is_some()
+                && m.status.as_ref().is_some_and(|s| s.ready) =>
+            {
+                ("alive", None)
+            }
             (_, _) => {
                 let cut = view
                     .reachable(&view.me)
@@ -294,7 +310,7 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
                     Some(blocker) => blocker.code,
                     None if view.reachable(&m.slot.site).is_none() => Code::PeerUnreachable,
                     None if m.status.is_none() => Code::MemberUnresponsive,
-                    None if cut => Code::LearnerUnreachable,
+                    None if cut || view.has_quorum() => Code::LearnerUnreachable,
                     None => Code::QuorumLost,
                 };
                 ("unknown", Some(code.name().to_owned()))
@@ -312,21 +328,32 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
             peer_url: m.peer_url.to_string(),
             db_size: m.status.as_ref().map_or(0, |s| s.db_size),
             version: m.status.as_ref().map(|s| s.version.to_string()).unwrap_or_default(),
+            restarts: restarts(m),
             ..MemberStatus::default()
         })
     };
     view.reported().filter_map(member).collect()
 }
 
-fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
-    let (state, reason) = condition::liveness_words(m.liveness);
-    let name = match &m.slot {
+fn restarts(m: &LocalMember) -> Option<Box<RestartsStatus>> {
+    let health = m.health.as_ref()?;
+    let (last_at, last_cause) = (*health.exited_s.last()?, health.cause.to_string());
+    Some(Box::new(RestartsStatus { count: health.exits, last_at, last_cause }))
+}
+
+/// The name of a member for users.
+pub(super) fn name(names: &Names, m: &MemberView) -> String {
+    match &m.slot {
         Some(slot) if !slot.is_external() => slot.name(&names.federation.name).to_string(),
         // With the port: a machine may run several members.
         _ => m.peer_url.0.trim_start_matches("https://").to_owned(),
-    };
+    }
+}
+
+fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
+    let (state, reason) = condition::liveness_words(m.liveness);
     MemberStatus {
-        name,
+        name: name(names, m),
         id: m.id.to_string(),
         site: m.site().map(ToString::to_string).unwrap_or_default(),
         zone: m.slot.as_ref().map(|s| s.zone.to_string()).unwrap_or_default(),
@@ -346,6 +373,8 @@ fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
         volume_free: m.space.volume.map(|volume| volume.free),
         version: m.version.map(|v| v.to_string()).unwrap_or_default(),
         leader: view.leader == Some(m.id),
+        slow: view.slow.contains(&m.id),
+        restarts: view.reported().find(|local| local.member == Some(m.id)).and_then(restarts),
     }
 }
 

@@ -9,7 +9,8 @@ use crate::federation::observed::{DataCheck, Link, ListedMember, MemberList, Sit
 use crate::federation::view::{Desired, LearnerTrack, Liveness, MemberView, SiteView, Space, Update, View};
 use crate::id::{IncarnationId, MemberId, PeerUrl, Revision, SiteName, Slot};
 use crate::intent::LastChange;
-use crate::membership::quorum::{Domain, at_risk};
+use crate::membership::links::at_risk;
+use crate::membership::quorum::Domain;
 use crate::membership::safety;
 use crate::membership::step::{Decision, Step, StepKind};
 use crate::reason::{Code, Reason};
@@ -235,8 +236,16 @@ fn complete_rows(model: &mut View, members: &[MemberId]) {
         for member in members {
             if observation.link(*member).is_none() {
                 let (good_ms, us) = (safety::PROVEN_MS, 1);
-                let link =
-                    Link { member: *member, misses: 0, good_ms, rtt_us: us, least_us: us, stale: false };
+                let link = Link {
+                    member: *member,
+                    misses: 0,
+                    good_ms,
+                    rtt_us: us,
+                    least_us: us,
+                    stale: false,
+                    refuses_new: false,
+                    unreliable: None,
+                };
                 Arc::make_mut(observation).links.push(link);
             }
         }

@@ -21,7 +21,7 @@ struct Case {
 fn case(facts: &str, size: u64, in_use: u64) -> Case {
     let story = Story::read(facts);
     let (mut view, mut desired) = (story.view(), story.desired());
-    let volume = Some(VolumeUse { size: 10_000 * MB, free: 9_000 * MB, defragmented_s: None });
+    let volume = Some(VolumeUse { size: 10_000 * MB, free: 9_000 * MB, defragmented_s: None, sync_ms: None });
     for m in &mut view.members {
         m.space = Space { size, in_use, volume };
         m.options.iter_mut().for_each(|options| options.quota_bytes = 1_000 * MB);

@@ -12,6 +12,10 @@ use tokio::io::{
 
 /// More than any answer needs, in bytes.
 const LIMIT: u64 = 1024 * 1024;
+/// The request for this path fills a packet, as raft's messages do: a link that loses only large packets must not seem
+/// to work.
+pub(super) const LARGE_PATH: &str = "/members";
+const LARGE: usize = 1_600;
 const CLUSTER_ID: &str = "x-etcd-cluster-id";
 
 /// A complete answer.
@@ -27,8 +31,10 @@ pub(super) struct Response {
 /// A `GET`. With a `cluster_id` a member of another cluster refuses.
 pub(super) fn request(authority: &str, path: &str, cluster_id: Option<u64>, body: &str) -> String {
     let cluster = cluster_id.map(|id| format!("{CLUSTER_ID}: {id:x}\r\n")).unwrap_or_default();
+    let padding =
+        if path == LARGE_PATH { format!("x-padding: {}\r\n", "x".repeat(LARGE)) } else { String::new() };
     format!(
-        "GET {path} HTTP/1.1\r\nhost: {authority}\r\n{cluster}content-length: {}\r\n\r\n{body}",
+        "GET {path} HTTP/1.1\r\nhost: {authority}\r\n{cluster}{padding}content-length: {}\r\n\r\n{body}",
         body.len()
     )
 }

@@ -219,7 +219,8 @@ async fn wiped() {
 /// Restarts etcd, and returns whether it served a client while it was reported as about to restart.
 async fn hands_over(member: &Member, id: IncarnationId) -> bool {
     let (before, etcd, mut api) = (member.until_running().await, member.etcd().await, member.api());
-    let restarted = api.restart(RestartRequest { incarnation: id.to_string(), defragment: false });
+    let restarted =
+        api.restart(RestartRequest { incarnation: id.to_string(), defragment: false, still_ms: 0 });
     let mut served = false;
     let observed = async {
         while !served {
