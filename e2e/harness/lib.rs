@@ -24,6 +24,7 @@ pub mod relay;
 pub mod released;
 pub mod sites;
 pub mod skew;
+pub mod slow_disk;
 pub mod socket;
 pub mod verify;
 pub mod wan;

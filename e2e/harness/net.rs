@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -30,6 +31,10 @@ pub enum Traffic {
     Peer,
     /// Only traffic to this TCP port, and the answers.
     Port(u16),
+    /// Only large packets, as on a path with a wrong MTU.
+    Large,
+    /// Only the first packet of new connections, as when a table of connections is full.
+    New,
 }
 
 impl Traffic {
@@ -42,6 +47,8 @@ impl Traffic {
             Self::Mesh => of("8443"),
             Self::Peer => of(PEER_PORTS),
             Self::Port(port) => of(&port.to_string()),
+            Self::Large => " -m length --length 1200:65535".to_owned(),
+            Self::New => " -p tcp --syn".to_owned(),
         }
     }
 }
@@ -86,6 +93,8 @@ impl Drop for Namespace {
 pub struct Net {
     hub: Namespace,
     sites: Vec<(String, Ipv4Addr, Namespace)>,
+    /// Whether new connections have the second range of source ports.
+    forgotten: AtomicBool,
 }
 
 impl Net {
@@ -96,7 +105,7 @@ impl Net {
         run(&hub.path(), "ip link add hub0 type bridge")?;
         run(&hub.path(), &format!("ip addr add {HUB} dev hub0"))?;
         run(&hub.path(), "ip link set hub0 up")?;
-        let mut net = Self { hub, sites: Vec::new() };
+        let mut net = Self { hub, sites: Vec::new(), forgotten: AtomicBool::new(false) };
         for (number, name) in (1..).zip(sites) {
             let (site, address) = (Namespace::new()?, Ipv4Addr::new(10, 77, number, 1));
             let pid = site.holder.id();
@@ -157,15 +166,17 @@ impl Net {
     /// Drops the packets of all connections that exist between the sites, like a firewall that has lost its table. New
     /// ones get other source ports, and work.
     pub fn forget(&self) -> Result<()> {
+        let [mut old, mut new] = ["32768:60999", "61000:65000"];
+        if self.forgotten.fetch_xor(true, Ordering::Relaxed) {
+            (old, new) = (new, old);
+        }
         for (_, _, site) in &self.sites {
             let path = site.path();
-            run(&path, "sysctl -q net.ipv4.ip_local_port_range=61000\t65000")?;
+            run(&path, &format!("sysctl -q net.ipv4.ip_local_port_range={}", new.replace(':', "\t")))?;
             for (_, other, _) in self.sites.iter().filter(|(_, _, other)| other.path() != path) {
                 run(
                     &path,
-                    &format!(
-                        "iptables -w -A INPUT -s {other} -p tcp -m multiport --ports 32768:60999 -j DROP"
-                    ),
+                    &format!("iptables -w -A INPUT -s {other} -p tcp -m multiport --ports {old} -j DROP"),
                 )?;
             }
         }

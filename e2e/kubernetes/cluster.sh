@@ -5,7 +5,7 @@
 # cluster.sh down NAME                stops it and removes everything of it
 # cluster.sh stop NAME [apiserver]    switches all of its machines off at once, or only the API server; data is kept
 # cluster.sh start NAME [apiserver]   switches them on again
-# cluster.sh cut NAME                 drops all traffic between it and the other clusters; this machine still reaches it
+# cluster.sh cut NAME [OTHER]         drops all traffic between it and one or all other clusters; this machine still reaches it
 # cluster.sh mend NAME                reverts `cut`
 # cluster.sh repair NAME              reverts `stop` and `cut`, and lets all its nodes take pods again
 # cluster.sh load NAME ARCHIVE...     loads image archives (image.sh) into its nodes
@@ -19,7 +19,7 @@ source "$(dirname "$0")/lib.sh"
 # would mostly look for work. Containers do not inherit this.
 export GOGC=400 GOMAXPROCS=$((($(getconf _NPROCESSORS_ONLN) + 1) / 2))
 
-usage() { die "usage: cluster.sh up NAME INDEX [NODES [VARIANT]] | down NAME | stop|start NAME [apiserver] | cut|mend|repair NAME | load NAME ARCHIVE..."; }
+usage() { die "usage: cluster.sh up NAME INDEX [NODES [VARIANT]] | down NAME | stop|start NAME [apiserver] | cut NAME [OTHER] | mend|repair NAME | load NAME ARCHIVE..."; }
 
 node_ip() { printf '10.99.0.%d' $((index * 10 + $1)); }
 node_ipv6() { printf 'fd99::%d' $((index * 10 + $1)); }
@@ -328,12 +328,12 @@ start() {
 # The rules come before those of kube-proxy, in a table where the addresses of Services were already replaced.
 cut() {
   local node chain other address
-  [[ $# -eq 0 ]] || usage
+  [[ $# -le 1 ]] || usage
   recall
   for ((node = 1; node <= nodes; node++)); do
     in_node $node iptables -w -N cut 2>/dev/null || die "$name is cut off already: cluster.sh mend $name"
     for other in "$run"/*/cluster; do
-      [[ $other != "$dir/cluster" ]] || continue
+      [[ $other != "$dir/cluster" && ($# -eq 0 || $other == "$run/$1/cluster") ]] || continue
       for address in $(addresses_of "$(dirname "$other")"); do
         in_node $node iptables -w -A cut -s "$address" -j DROP
         in_node $node iptables -w -A cut -d "$address" -j DROP

@@ -34,14 +34,15 @@ fn mesh(minor: Minor) -> Result<Outcome> {
         for site in THREE {
             federation.reported(&[&format!("{site}: PeersReachable=False")]).await?;
         }
-        // An agent that reaches no peer cannot confirm a quorum: it changes nothing, and reports that.
+        // An agent that reaches no peer changes nothing. Its own member proves the quorum.
         federation.watch.from_now();
         federation.apply(&after)?;
         for site in THREE {
             federation.reported(&[&format!("{site}: SpecAgreed=False"), "ActivationPending"]).await?;
-            federation.reported(&[&format!("{site}: Progressing=True QuorumLost"), "I11"]).await?;
+            federation.reported(&[&format!("{site}: Quorate=True")]).await?;
         }
         federation.writes().await?;
+        ensure!(!federation.watch.has_reported(&["QuorumLost"]), "{:?}", federation.watch.messages());
         ensure!(
             federation.steps().is_empty(),
             "members were changed without the others: {:?}",

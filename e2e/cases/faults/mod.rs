@@ -5,6 +5,7 @@ mod capacity;
 mod corrupt;
 mod cuts;
 mod data;
+mod half_broken;
 mod host;
 mod machine;
 mod network;
@@ -18,6 +19,7 @@ pub(crate) const CASES: &[Cases] = &[
     corrupt::CASES,
     cuts::CASES,
     data::CASES,
+    half_broken::CASES,
     host::CASES,
     machine::CASES,
     network::CASES,

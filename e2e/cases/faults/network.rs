@@ -12,6 +12,8 @@ use quorate_harness::proxy;
 use quorate_harness::sites::{FOUR, QUIET, THREE, on_sites};
 use quorate_harness::wan::Quality;
 
+use crate::support::operator::eventually;
+
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
     &[Suite::Scenarios],
@@ -137,33 +139,37 @@ fn s40(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S41: the leader and one follower do not reach each other, the third member reaches both. No member is removed or
-/// added, although etcd would allow it; the status reports the cause, and the change completes once the link is back.
+/// S41: the leader and one follower do not reach each other, the third member reaches both. That one takes over, so
+/// that all sites write, and the status says that its site must not be lost.
 fn s41(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, |sites| async move {
         let federation = TestFederation::three(sites).await?;
         let [leader, follower, third] = federation.leader_and_followers().await?;
-        let id = federation.member(&follower)?;
-        let before = federation.observer.calls().await;
+        let (etcds, before) = (federation.etcds(), federation.observer.calls().await);
+        let client = federation.client(&follower).await?.with_deadline(Duration::from_secs(1));
         federation.watch.from_now();
         federation.net()?.cut(&leader, &follower, Traffic::All)?;
+        let begun = federation.now();
         federation
             .reported(&[&format!("{leader}: PeersReachable=False NonTransitivePartition"), &follower])
             .await?;
+        eventually(async || Ok(client.put("through the third", "").await?)).await?;
+        eprintln!("all sites write after {:?}", federation.now().saturating_sub(begun));
         federation
-            .until_executor("the follower to be unknown", |status| {
-                status.members.iter().any(|m| m.id == id && m.state == "unknown")
+            .until_executor("the third site to lead, and to be indispensable", |status| {
+                let (now, changes) =
+                    (&status.arithmetic, status.leadership.iter().filter_map(|one| one.changes.last()));
+                (status.observed_from == third && (now.alive, now.can_lose_members) == (3, 0))
+                    && !now.can_lose_clusters.contains(&third)
+                    && changes.into_iter().any(|change| change.reason == "Reach")
             })
             .await?;
-        // A change of the spec has to wait for the link.
-        federation.apply_voters(&[&leader, &third, "south"])?;
-        federation.reported(&["I3 LostMemberUnconfirmed", &id, &follower]).await?;
-        federation.writes().await?;
-        ensure!(federation.net()?.dropped(&follower)? > 0, "nothing was dropped");
         federation.observer.untouched_since(&before).await?;
-        federation.net()?.heal()?;
+        ensure!(federation.etcds() == etcds, "an etcd was restarted");
         let desired = [leader.as_str(), third.as_str(), "south"];
-        federation.settled(&desired).await?;
+        federation.apply_voters(&desired)?;
+        federation.writes().await?;
+        federation.net()?.heal()?;
         federation.end(&desired, 0..).await
     })
 }
@@ -273,6 +279,7 @@ fn s46(minor: Minor) -> Result<Outcome> {
                 || federation.observer.etcd_logged("received and saved database snapshot"),
             "no snapshot was sent"
         );
+        ensure!(federation.count("Restarting") == 0, "a member was taken for a stuck one");
         let calls = federation.observer.calls().await.since(&before);
         ensure!(calls.answered("MemberAdd", "OK") == 1, "more than one attempt: {calls:?}");
         let moved = calls.answered("MoveLeader", "OK");

@@ -9,6 +9,7 @@ mod damage;
 mod etcd_tools;
 mod fencing;
 mod files;
+mod hanging_store;
 mod how_to;
 mod keep;
 mod kills;
@@ -28,6 +29,7 @@ pub(crate) const CASES: &[Cases] = &[
     etcd_tools::CASES,
     fencing::CASES,
     files::CASES,
+    hanging_store::CASES,
     how_to::CASES,
     keep::CASES,
     kills::CASES,

@@ -33,7 +33,7 @@ pub(super) const CASES: Cases = Cases::of(
 pub(crate) struct TestStore {
     pub(crate) url: String,
     pub(crate) environment: Vec<(&'static str, String)>,
-    _server: Option<Running>,
+    pub(crate) server: Option<Running>,
 }
 
 /// A program that ends with the test, even if the test fails.
@@ -60,7 +60,7 @@ impl TestStore {
     pub(crate) fn start(kind: &str, folder: &Path) -> Self {
         std::fs::create_dir(folder).unwrap();
         if kind == "folder" {
-            return Self { url: text(folder).to_owned(), environment: Vec::new(), _server: None };
+            return Self { url: text(folder).to_owned(), environment: Vec::new(), server: None };
         }
         let script = in_checkout("e2e/stack/store-server.sh");
         let port = free_port().to_string();
@@ -86,7 +86,7 @@ impl TestStore {
             ];
             ("s3://backups/main", environment)
         };
-        let place = Self { url: url.to_owned(), environment, _server: server };
+        let place = Self { url: url.to_owned(), environment, server };
         let made = || Command::new("bash").arg(&script).args(["--bucket", kind, &port]).output().unwrap();
         assert!(soon(|| made().status.success()), "{}", String::from_utf8_lossy(&made().stderr));
         assert!(soon(|| std::net::TcpStream::connect(format!("127.0.0.1:{port}")).is_ok()));

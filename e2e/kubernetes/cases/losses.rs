@@ -25,7 +25,9 @@ pub(crate) const CASES: &[Case] = &[
     Case::shared("losses::a_volume_is_deleted", volume).gate(),
     Case::healthy("losses::a_cluster_is_switched_off_and_on", cluster),
     Case::healthy("losses::a_cluster_is_cut_off", cut),
+    Case::healthy("losses::one_link_of_the_leader_is_cut", one_link),
     Case::healthy("losses::all_agents_are_away", agents),
+    Case::healthy("losses::the_agents_of_the_leader_are_away", agents_of_the_leader),
     Case::healthy("losses::an_api_server_is_away_for_longer_than_a_lease", |clusters| {
         apiserver(clusters, AWAY)
     }),
@@ -118,6 +120,72 @@ fn cut(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         away?;
         mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         ensure!(member(&clusters[1]).await? == before, "the member that was cut off is another one");
+        writes.kept().await
+    }
+    .boxed_local()
+}
+
+/// The cluster of the leader, and the two others.
+async fn by_role(clusters: &[Cluster]) -> Result<[&Cluster; 3]> {
+    let leader = mesh::status(&clusters[0], MAIN).await?["executor"].clone();
+    let at = clusters.iter().position(|cluster| leader == cluster.name.as_str()).context("no leader")?;
+    Ok([0, 1, 2].map(|offset| &clusters[(at + offset) % 3]))
+}
+
+/// The cluster that reaches both others takes over, and all three write.
+fn one_link(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        mesh::main(&clusters).await?;
+        let [leader, follower, third] = by_role(&clusters).await?;
+        leader.script("cut", &[&follower.name]).await?;
+        let written = async {
+            until("a leader that reaches all, and must not be lost", HEALED, async || {
+                let status = mesh::status(third, MAIN).await?;
+                let now = &status["arithmetic"];
+                Ok((status["executor"] == third.name.as_str()
+                    && now["alive"] == 3
+                    && now["canLoseMembers"] == 0)
+                    .then_some(()))
+            })
+            .await?;
+            let writes = Writes::start(&clusters, MAIN).await?;
+            writes.go_on().await.map(|()| writes)
+        }
+        .await;
+        leader.script("mend", &[]).await?;
+        mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
+        written?.kept().await
+    }
+    .boxed_local()
+}
+
+/// The other clusters prove the quorum, and make the backups.
+fn agents_of_the_leader(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        mesh::main(&clusters).await?;
+        let writes = Writes::start(&clusters, MAIN).await?;
+        let [leader, other, _] = by_role(&clusters).await?;
+        mesh::without_agents(std::slice::from_ref(leader), async {
+            let missed = until("the agents to be missed", HEALED, async || {
+                let status = mesh::status(other, MAIN).await?;
+                Ok((status["reason"]["code"] == "ExecutorUnavailable").then_some(status))
+            })
+            .await?;
+            ensure!(mesh::holds(&missed, "Quorate"), "{missed}");
+            until("another backup", HEALED, async || {
+                let status = mesh::status(other, MAIN).await?;
+                Ok((status["backup"]["revision"].as_u64() > missed["backup"]["revision"].as_u64())
+                    .then_some(()))
+            })
+            .await?;
+            until("a leader with an agent", HEALED, async || {
+                let executor = mesh::status(other, MAIN).await?["executor"].clone();
+                Ok((executor.is_string() && executor != leader.name.as_str()).then_some(()))
+            })
+            .await
+        })
+        .await?;
+        mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
         writes.kept().await
     }
     .boxed_local()

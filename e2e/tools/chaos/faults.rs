@@ -7,6 +7,7 @@ use quorate_harness::mesh::{Site, wipe};
 use quorate_harness::net::Traffic;
 use quorate_harness::process::{Kind, Process};
 use quorate_harness::sites::Sites;
+use quorate_harness::slow_disk::SlowDisk;
 use quorate_link::clock::Clock;
 use quorate_link::pki::{Leaf, needs_renewal};
 use rustix::process::Signal;
@@ -55,10 +56,22 @@ pub(crate) enum Fault {
     RenewCertificate,
     /// The program file is replaced while processes run, and the agent restarts with the new one.
     Upgrade,
+    /// The agent is stopped for longer than the others wait for it.
+    AgentAway,
+    /// One direction of one link is cut.
+    CutOneWay,
+    /// One link loses its large packets.
+    LoseLargePackets,
+    /// The site keeps its connections, and gets no new ones.
+    RefuseConnections,
+    /// A firewall forgets all connections.
+    ForgetConnections,
+    /// Each sync takes 400 ms.
+    SlowSyncs,
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 22] = [
         Self::KillEtcd,
         Self::KillSupervisor,
         Self::KillAgent,
@@ -75,7 +88,22 @@ impl Fault {
         Self::SkewClock,
         Self::RenewCertificate,
         Self::Upgrade,
+        Self::AgentAway,
+        Self::CutOneWay,
+        Self::LoseLargePackets,
+        Self::RefuseConnections,
+        Self::ForgetConnections,
+        Self::SlowSyncs,
     ];
+
+    /// For how many seconds it lasts. quorate reacts to some only after a while.
+    pub(crate) const fn seconds(self) -> std::ops::Range<u64> {
+        match self {
+            Self::AgentAway | Self::SlowSyncs => 50..80,
+            Self::CutOneWay | Self::LoseLargePackets => 15..40,
+            _ => 2..20,
+        }
+    }
 }
 
 /// Whether a voter may lose its data permanently: all voters are alive, and the cluster tolerates the loss of a member.
@@ -108,6 +136,7 @@ pub(crate) struct Struck {
     restart: bool,
     frozen: Option<Frozen>,
     full: Option<Full>,
+    slow: Option<SlowDisk>,
 }
 
 impl Struck {
@@ -126,7 +155,7 @@ impl Struck {
         let done = match fault {
             Fault::KillEtcd => !run.kill(site, Kind::Etcd).is_empty(),
             Fault::KillSupervisor => !run.kill(site, Kind::Member).is_empty(),
-            Fault::KillAgent => {
+            Fault::KillAgent | Fault::AgentAway => {
                 struck.restart = true;
                 !run.kill(site, Kind::Agent).is_empty()
             }
@@ -145,6 +174,15 @@ impl Struck {
             Fault::Deafen => net.deafen(site).is_ok(),
             Fault::CutLink => net.cut(site, other, Traffic::All).is_ok(),
             Fault::CutMesh => net.isolate(site, Traffic::Mesh).is_ok(),
+            Fault::CutOneWay => net.cut_one_way(site, other, Traffic::All).is_ok(),
+            Fault::LoseLargePackets => net.cut(site, other, Traffic::Large).is_ok(),
+            Fault::RefuseConnections => net.isolate(site, Traffic::New).is_ok(),
+            Fault::ForgetConnections => net.forget().is_ok(),
+            Fault::SlowSyncs => {
+                let slow = |etcd| SlowDisk::of(etcd, Duration::from_millis(400));
+                struck.slow = run.of(site, Kind::Etcd).first().map(slow).transpose()?;
+                member
+            }
             Fault::FreezeDisk => {
                 struck.frozen = if member { Some(Frozen::at(place)?) } else { None };
                 member
@@ -172,8 +210,8 @@ impl Struck {
 
     /// Undoes the fault.
     pub(crate) async fn mend(self, sites: &Sites, machines: &Machines, timeout: Duration) -> Result<()> {
-        let Self { site, stopped, restart, frozen, full } = self;
-        drop((frozen, full));
+        let Self { site, stopped, restart, frozen, full, slow } = self;
+        drop((frozen, full, slow));
         let place = sites.site(&site)?;
         sites.net()?.heal()?;
         machines.set_clock(place, "+0")?;

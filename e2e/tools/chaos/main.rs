@@ -218,7 +218,7 @@ impl ChaosRun {
             };
             timeline.record("fault", site, &format!("{fault:?}"));
             *counts.entry(fault).or_default() += 1;
-            tokio::time::sleep(Duration::from_secs(random.random_range(2..20))).await;
+            tokio::time::sleep(Duration::from_secs(random.random_range(fault.seconds()))).await;
             struck.mend(field, machines, UP).await?;
             timeline.record("mended", site, &format!("{fault:?}"));
         }
