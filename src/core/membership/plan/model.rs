@@ -217,7 +217,7 @@ fn settle(model: &mut View, desired: &mut Desired) {
                 other: None,
             });
         }
-        let linked = model.members.iter().map(|m| m.id).collect::<Vec<_>>();
+        let linked = model.members.iter().filter(|m| m.liveness.alive()).map(|m| m.id).collect::<Vec<_>>();
         complete_rows(model, &linked);
     }
     model.learner = model.members.iter().find(|m| m.learner && m.liveness.alive()).map(|m| LearnerTrack {
