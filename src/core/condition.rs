@@ -226,6 +226,11 @@ impl Status {
         self.conditions.iter().any(|found| found.kind == kind && found.status == ConditionStatus::True)
     }
 
+    /// The most voters that a majority may need. Without a leader nobody knows whether a learner was promoted.
+    pub fn possible_quorum(&self) -> usize {
+        crate::membership::quorum::quorum(self.members.len()).max(self.arithmetic.quorum)
+    }
+
     /// The planned work that is under way, or waits.
     pub fn due(&self) -> &[WorkStatus] {
         self.maintenance.as_ref().map_or(&[], |maintenance| &maintenance.due)

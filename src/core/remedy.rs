@@ -182,10 +182,10 @@ impl Case<'_> {
 
     /// Whether agents answer for a majority of voters that have their data: then a start or a restart helps (rule I28).
     fn majority_survives(&self) -> bool {
-        let Status { members, sites, arithmetic, .. } = self.status;
+        let Status { members, sites, .. } = self.status;
         let answers = |name: &str| sites.iter().any(|site| site.reachable && site.name == name);
         let whole = members.iter().filter(|m| m.role == "voter" && m.state != "dead" && answers(&m.site));
-        whole.count() >= arithmetic.quorum.max(1)
+        whole.count() >= self.status.possible_quorum()
     }
 
     /// The member of the reason; without one, those of its site.

@@ -168,7 +168,12 @@ pub fn difference(
 
 /// Whether a voter could take over and stay the leader.
 pub fn is_eligible(view: &View, desired: &Desired, m: &MemberView) -> bool {
-    let stays = m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)) && !m.restart && !m.admitted;
+    !m.restart && can_lead(view, desired, m)
+}
+
+/// Whether it could, apart from a restart that it waits for.
+fn can_lead(view: &View, desired: &Desired, m: &MemberView) -> bool {
+    let stays = m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)) && !m.admitted;
     stays && safety::may_lead(m) && links::reach(view, m, 1) >= quorum(view.voters().count())
 }
 
@@ -181,8 +186,11 @@ pub fn better(view: &View, desired: &Desired, prefer: &[SiteName]) -> Vec<Move> 
         return Vec::new();
     }
     let better = |m| Some((m, difference(view, prefer, m, leader).filter(|(_, better)| *better)?.0));
-    let mut all: Vec<_> =
-        view.voters().filter_map(better).filter(|(m, _)| is_eligible(view, desired, m)).collect();
+    // A planned restart waits for the voter that the leader does not reach.
+    let is_free = |(m, cause): &(&MemberView, Cause)| {
+        (!m.restart || *cause == Cause::Reach) && can_lead(view, desired, m)
+    };
+    let mut all: Vec<_> = view.voters().filter_map(better).filter(is_free).collect();
     all.sort_by_key(|(m, cause)| {
         let is_slow = slow(&view.members).any(|id| id == m.id);
         let reach = std::cmp::Reverse(links::reach(view, m, 1));

@@ -57,7 +57,7 @@ impl Loss {
             |site: &SiteName| status.sites.iter().any(|one| one.reachable && one.name == site.as_str());
         let whole: usize =
             sites.iter().filter(|site| answers(&site.site)).map(|site| super::survivors(site)).sum();
-        if whole >= status.arithmetic.quorum.max(1) && !diverged {
+        if whole >= status.possible_quorum() && !diverged {
             return refused(
                 format!(
                     "not recovered (rule I28): {whole} voters of {name} have their data, which is a majority"

@@ -22,8 +22,8 @@ pub(crate) struct Repairing {
     running: Vec<((IncarnationId, u64), Progress)>,
     /// For how long a restart may have helped.
     causes: Lasting<(IncarnationId, Cause)>,
-    /// The local clock at the recent restarts.
-    restarts: Vec<u64>,
+    /// The recent restarts, each with the local clock.
+    restarts: Vec<(IncarnationId, u64)>,
     /// Why a volume is not given up yet.
     refused: Option<Code>,
     abandon_at: u64,
@@ -101,30 +101,29 @@ impl Controller {
         let cause = |i: &Incarnation| Some((i.id, self.stuck_for(view?, i)?));
         let causes: Vec<_> = self.record.incarnations.iter().filter_map(cause).collect();
         self.repairing.causes.note(now, causes.iter().copied());
-        self.repairing.restarts.retain(|at| now.saturating_sub(*at) < RESTARTS_MS);
-        let restarts = u32::try_from(self.repairing.restarts.len()).unwrap_or(u32::MAX);
-        let due = causes.into_iter().filter(|_| self.local.free(now)).find_map(|(id, cause)| {
+        self.repairing.restarts.retain(|(_, at)| now.saturating_sub(*at) < RESTARTS_MS);
+        let due = causes.into_iter().filter(|_| self.local.free(now)).filter_map(|(id, cause)| {
             let i = self.record.incarnation(id)?;
             let election_ms = self.running_etcd(i)?.1;
             // There is one leader, so it needs no turn.
             let slots =
                 self.layout().filter(|_| cause != Cause::Leads).into_iter().flat_map(|layout| &layout.slots);
-            let wait_ms = stuck::wait_ms(election_ms, slots.filter(|slot| **slot < i.slot).count(), restarts);
+            let restarts = self.repairing.restarts.iter().filter(|(of, _)| *of == id).count();
+            let earlier = slots.filter(|slot| **slot < i.slot).count();
+            let wait_ms = stuck::wait_ms(election_ms, earlier, restarts.try_into().unwrap_or(u32::MAX));
             (self.repairing.causes.ms(&(id, cause), now)? >= wait_ms)
-                .then(|| (i.slot.clone(), id, cause, election_ms))
+                .then(|| (restarts, i.slot.clone(), id, cause, election_ms))
         });
-        let Some((slot, id, cause, election_ms)) = due else { return };
-        self.repairing.restarts.push(now);
+        let Some((_, slot, id, cause, election_ms)) = due.min_by_key(|(restarts, ..)| *restarts) else {
+            return;
+        };
+        self.repairing.restarts.push((id, now));
         self.repairing.causes = Lasting::default();
         self.note(Note::Refusal(Code::MemberStuck.name()));
         self.event("Restarting", format!("{slot}: {}", cause.text()));
-        let action = match cause {
-            Cause::Roots => Action::Restart { slot, id, defragment: false },
-            Cause::Leads | Cause::Majority => {
-                Action::RestartStuck(slot, id, stuck::wait_ms(election_ms, 0, 0) / 2)
-            }
-        };
-        self.act(OnSuccess::Other("restart"), action);
+        // A member without the roots of its peers campaigns, and so it keeps writing its log.
+        let still_ms = if cause == Cause::Roots { 1 } else { stuck::wait_ms(election_ms, 0, 0) / 2 };
+        self.act(OnSuccess::Other("restart"), Action::RestartStuck(slot, id, still_ms));
     }
 
     /// Gives up the volume of a member whose node was deleted.

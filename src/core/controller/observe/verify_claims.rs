@@ -3,7 +3,7 @@
 //!
 //! Without a leader in the local etcd, a lying site cannot be distinguished from one that knows more. Then no step is
 //! acknowledged. But results of intents and the removal of this site are accepted: a site that was away or removed
-//! would never learn of them otherwise. A site that hibernates accepts no removal: it can ask its etcd after the wake.
+//! would never learn of them otherwise. A site whose members are only stopped accepts no removal: it can ask them later.
 
 use crate::controller::{Command, Controller};
 use crate::federation::observed::ListedMember;
@@ -36,14 +36,19 @@ impl Controller {
         asks
     }
 
+    /// Whether the local members are stopped with their data, for a hibernation or a deletion.
+    fn is_stopped(&self) -> bool {
+        self.hibernation().is_some() || self.record.deleted
+    }
+
     /// Whether a site executes, as a local voter confirms by its leader. Accepted if there is no local voter,
-    /// unless that is only stopped for a hibernation.
+    /// unless that is only stopped.
     ///
     /// # Errors
     /// `NotExecutor` if another site executes, `ExecutorUnavailable` if the local voters know no leader.
     pub(crate) fn executes(&self, site: &SiteName) -> Result<(), Reason> {
         let leader = match &self.requests.lead {
-            Lead::Unknown if self.hibernation().is_none() => return Ok(()),
+            Lead::Unknown if !self.is_stopped() => return Ok(()),
             Lead::Unknown | Lead::Asked | Lead::Known(None) => return Err(Code::ExecutorUnavailable.into()),
             Lead::Known(Some(leader)) => leader,
         };
@@ -59,7 +64,7 @@ impl Controller {
     /// Whether a site's report is accepted: not if another site executes, which publishes the same or checks it again.
     /// `removes`: it is about the removal of a member or a site.
     pub(crate) fn accepts_report(&mut self, site: &SiteName, removes: bool, otherwise: &'static str) -> bool {
-        let waits = removes && self.hibernation().is_some();
+        let waits = removes && self.is_stopped();
         let contradicted =
             self.executes(site).err().filter(|reason| waits || reason.code == Code::NotExecutor);
         if let Some(reason) = &contradicted {

@@ -54,16 +54,21 @@ fn reach_outranks_a_disk_and_that_a_preference() {
 
 #[test]
 fn a_voter_that_is_about_to_stop_does_not_take_over() {
-    let changes: [fn(&mut MemberView); 4] = [
-        |m| m.restart = true,
-        |m| m.admitted = true,
-        |m| m.lag = Some(101),
-        |m| m.slot.as_mut().unwrap().ordinal = 9,
-    ];
+    let changes: [fn(&mut MemberView); 3] =
+        [|m| m.admitted = true, |m| m.lag = Some(101), |m| m.slot.as_mut().unwrap().ordinal = 9];
     for change in changes {
         let mut view = view("abc", &[('a', 2)]);
         change(&mut view.members[2]);
         assert_eq!(moves(&view, ""), []);
+    }
+}
+
+#[test]
+fn a_voter_that_waits_for_a_restart_takes_over_only_for_a_cut_link() {
+    for (cuts, expected) in [(&[('a', 2)][..], &[(3, Cause::Reach)][..]), (&[], &[])] {
+        let mut view = view("abc", cuts);
+        view.members[2].restart = true;
+        assert_eq!(moves(&view, "c"), expected);
     }
 }
 
