@@ -5,7 +5,7 @@ use crate::condition::{Condition, ConditionStatus, ConditionType, Warning};
 use crate::federation::member::Health;
 use crate::federation::observed::{Link, Unreliable};
 use crate::federation::view::{MemberView, View};
-use crate::membership::links;
+use crate::membership::{links, placement};
 use crate::reason::{Code, Reason};
 
 /// The reasons that a warning can have.
@@ -91,14 +91,19 @@ fn restarts(view: &View, unix_s: u64) -> Option<Reason> {
         .then(|| about(Code::EtcdRestarts, m).numbers(count as u64, 0).detail(last.cause.clone()))
 }
 
-/// What is wrong with a link. The exits of a member explain its lost probes.
+/// What is wrong with a link. The exits of a member explain its lost probes, and its slow disk the late ones.
 fn unreliable(view: &View, link: &Link, unix_s: u64) -> Option<String> {
     if link.refuses_new {
         return Some("old connections work, and new ones fail".to_owned());
     }
-    let health = view.member(link.member).and_then(|m| view.report(m)?.health.as_deref());
+    let member = view.member(link.member)?;
+    let has_exited = view
+        .report(member)
+        .and_then(|local| local.health.as_deref())
+        .is_some_and(|own| recent(own, unix_s) > 0);
+    let is_slow = member.sync_ms() > Some(placement::SLOW_MS);
     let Unreliable { lost, late } =
-        link.unreliable.filter(|_| health.is_none_or(|own| recent(own, unix_s) == 0))?;
+        link.unreliable.filter(|found| !has_exited && (found.lost > 0 || !is_slow))?;
     Some(format!("of the last {} probes {lost} were lost, and {late} were late", Unreliable::OF))
 }
 

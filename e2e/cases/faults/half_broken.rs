@@ -9,7 +9,7 @@ use quorate_core::condition::{ConditionType, Status};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::{ELECTION, TestFederation};
 use quorate_harness::net::Traffic;
-use quorate_harness::process::{Kind, log_file};
+use quorate_harness::process::{Kind, Process, log_file};
 use quorate_harness::sites::{FOUR, Sites, THREE, on_sites};
 use quorate_harness::slow_disk::SlowDisk;
 use rustix::process::Signal;
@@ -22,6 +22,8 @@ pub(super) const CASES: Cases = Cases::of(
     &[
         Case::new("the_agent_of_the_leader_is_frozen", frozen_agent).gate(&[Minor::V3_6]),
         Case::new("a_leader_whose_disk_hangs_is_restarted", stuck_leader).gate(&[Minor::V3_7]),
+        Case::new("new_agents_restart_a_frozen_majority", frozen_majority).on(&[Minor::V3_6]),
+        Case::new("a_frozen_supervisor_is_named", frozen_supervisor).on(&[Minor::V3_6]),
         Case::new("a_member_that_starts_slowly_is_not_restarted", slow_start).on(&[Minor::V3_6]),
         Case::new("the_leader_leaves_a_slow_disk_unless_all_are_slow", slow_disks),
         Case::new("a_link_loses_large_packets", large_packets).on(&[Minor::V3_6]),
@@ -127,6 +129,49 @@ fn stuck_leader(minor: Minor) -> Result<Outcome> {
         let kept = federation.etcds().iter().filter(|etcd| etcds.contains(etcd)).count();
         ensure!(kept == 2 && federation.members() == members, "more was restarted, or something replaced");
         federation.end_after_outage(&THREE, 0, ELECTION..).await
+    })
+}
+
+fn frozen_majority(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, |sites| async move {
+        let federation = TestFederation::three(sites).await?;
+        let [leader, one, other] = federation.leader_and_followers().await?;
+        let mut frozen = Vec::new();
+        for site in [&one, &other] {
+            federation.kill(site, Kind::Agent).await?;
+            frozen.push(federation.etcd_at(site).await?);
+        }
+        for etcd in &frozen {
+            etcd.signal(Signal::STOP);
+        }
+        for site in [&one, &other] {
+            federation.start(site).await?;
+        }
+        let runs = |etcd: &&Process| federation.etcds().iter().any(|(_, pid)| *pid == etcd.pid);
+        let is_replaced = || Ok((frozen.iter().filter(runs).count() < 2).then_some(()));
+        federation.wait_for("the restart of a frozen etcd", is_replaced).await?;
+        all_write(&federation, &[&leader], federation.now()).await?;
+        for etcd in frozen.iter().filter(runs) {
+            etcd.signal(Signal::CONT);
+        }
+        federation.end_after_outage(&THREE, 0, ELECTION..).await
+    })
+}
+
+fn frozen_supervisor(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, |sites| async move {
+        let federation = TestFederation::three(sites).await?;
+        let [leader, site, _] = federation.leader_and_followers().await?;
+        federation.mesh.run.of(&site, Kind::Member).pop().context("no supervisor")?.signal(Signal::STOP);
+        prints(
+            &federation,
+            &leader,
+            &["status"],
+            &["HostFault", "its supervisor does not; kill that process"],
+        )
+        .await?;
+        federation.kill(&site, Kind::Member).await?;
+        federation.end(&THREE, 0..).await
     })
 }
 

@@ -24,6 +24,8 @@ const COPY_RETRY: Duration = Duration::from_secs(2);
 const COPY_RETRY_MAX: Duration = Duration::from_mins(1);
 /// A place that accepts nothing for so long is reported: an agent that is being updated is back by then.
 const REPORT_AFTER: Duration = Duration::from_mins(2);
+/// A site whose agent is reachable is reported after so many failures in a row.
+const REFUSALS: u32 = 4;
 
 /// The attempts to supply one place.
 pub(super) struct Attempts<'a> {
@@ -62,7 +64,7 @@ impl<R: Runtime> Backups<R> {
             (self.local_backups.0.files.subscribe(), self.local_backups.0.job.subscribe());
         let (mut attempts, mut pace) =
             (Attempts::new(site, site.as_str()), Backoff::new(COPY_RETRY, COPY_RETRY_MAX));
-        let lacks = |job: &BackupJob| job.lacking.contains(site);
+        let (lacks, mut refusals) = (|job: &BackupJob| job.lacking.contains(site), 0);
         loop {
             files.mark_unchanged();
             // Boxed: this waits most of the time, several times for each federation.
@@ -79,6 +81,7 @@ impl<R: Runtime> Backups<R> {
             {
                 Ok(copied) => {
                     self.succeeded(&mut attempts);
+                    refusals = 0;
                     let (in_vain, now_ms) =
                         (!copied && lacks(&job.borrow()), self.local_backups.0.clock.now_ms());
                     self.local_backups.edit_unpublished(|local| local.offered(site, in_vain, now_ms));
@@ -92,7 +95,10 @@ impl<R: Runtime> Backups<R> {
                         _ = tokio::time::timeout(OFFER_INTERVAL, lacking) => {}
                     }
                 }
-                Err(fault) => self.failed(&mut attempts, &fault, false).await,
+                Err(fault) => {
+                    refusals = if lacks(&job.borrow()) { refusals + 1 } else { 0 };
+                    self.failed(&mut attempts, &fault, refusals >= REFUSALS).await;
+                }
             }
         }
     }

@@ -186,11 +186,8 @@ fn headline(status: &Status) -> String {
         Health::NoQuorum if now.margin >= 0 => format!("NO LEADER: {voters}"),
         Health::NoQuorum => format!("NO QUORUM: {voters}{missing}"),
         // Its member may be alive, so the fault tolerance is not known.
-        Health::AtLimit | Health::Healthy if let Some(site) = absent_agent(status) => {
-            format!(
-                "QUORATE: the etcd has a quorum, and the agent of {site} does not answer{}",
-                dangers(status)
-            )
+        Health::AtLimit | Health::Healthy if let Some(absent) = absent_agents(status) => {
+            format!("QUORATE: the etcd has a quorum, and {absent}{}", dangers(status))
         }
         Health::AtLimit if now.margin > 0 => {
             format!(
@@ -209,11 +206,20 @@ fn headline(status: &Status) -> String {
     }
 }
 
-/// The site of the leader, if only its agent is missing.
-fn absent_agent(status: &Status) -> Option<&str> {
-    let reason = status.reason.as_ref().filter(|reason| reason.code == Code::ExecutorUnavailable)?;
-    let site = reason.site.as_ref()?.as_str();
-    status.members.iter().all(|m| m.state == "alive" || m.site == site).then_some(site)
+/// The sites whose agents are missing, if the etcd has a quorum that includes their members.
+fn absent_agents(status: &Status) -> Option<String> {
+    let (sites, alive) =
+        (unreachable(status), status.members.iter().filter(|m| m.role == "voter" && m.state == "alive"));
+    let has_leader = status.members.iter().any(|m| m.leader && sites.contains(&m.site.as_str()));
+    let explains = status.members.iter().all(|m| m.state == "alive" || sites.contains(&m.site.as_str()));
+    let (names, many) = (sites.join(" and "), sites.len() > 1);
+    (explains && (has_leader || alive.count() < status.arithmetic.quorum) && !sites.is_empty()).then(|| {
+        if many {
+            format!("the agents of {names} do not answer")
+        } else {
+            format!("the agent of {names} does not answer")
+        }
+    })
 }
 
 /// Whether a site cannot tell, for this reason, if the etcd exists.

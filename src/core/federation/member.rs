@@ -307,6 +307,9 @@ pub struct Health {
     pub cause: SmolStr,
     /// A limit of its host that it has nearly reached.
     pub limit: Option<SmolStr>,
+    /// It has answered its supervisor since its start, and does not any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub silent: bool,
 }
 
 impl Health {

@@ -308,6 +308,8 @@ pub struct Unreliable {
 impl Unreliable {
     /// The number of probes that count.
     pub const OF: u32 = u64::BITS;
+    /// A link is unreliable if it has failed so often among them.
+    pub const OUTAGES: u32 = 5;
 }
 
 /// This agent's own probe of the URL that a voter is about to get: TLS with the certificate of its slot, and the id of

@@ -1,5 +1,6 @@
 //! Which voters reach each other, and what can be lost over the links that work.
 
+use crate::federation::observed::{Link, Unreliable};
 use crate::federation::view::{MemberView, View};
 use crate::id::SiteName;
 use crate::membership::quorum::{Domain, quorum};
@@ -8,18 +9,31 @@ use crate::reason::{Code, Reason};
 /// After so many missed probes in a row a link is down.
 pub const DOWN: u32 = 3;
 
-/// Whether the site of one member, or that of the other one, has missed so many probes of the other in a row.
-fn is_cut(view: &View, one: &MemberView, other: &MemberView, misses: u32) -> bool {
+/// Whether the probes of one member from the site of the other one show something, in either direction.
+fn shows(view: &View, one: &MemberView, other: &MemberView, fault: impl Fn(&Link) -> bool) -> bool {
     let fails = |from: &MemberView, to: &MemberView| {
-        let link = from.site().and_then(|site| view.reachable(site)?.link(to.id));
-        link.is_some_and(|link| link.misses >= misses)
+        from.site().and_then(|site| view.reachable(site)?.link(to.id)).is_some_and(&fault)
     };
     one.id != other.id && (fails(one, other) || fails(other, one))
+}
+
+fn is_cut(view: &View, one: &MemberView, other: &MemberView, misses: u32) -> bool {
+    shows(view, one, other, |link| link.misses >= misses)
+}
+
+/// Late probes do not count: a slow disk or a busy processor delays them too.
+fn is_lossy(link: &Link) -> bool {
+    link.unreliable.is_some_and(|unreliable| u32::from(unreliable.lost) >= Unreliable::OUTAGES)
 }
 
 /// How many voters a voter reaches in both directions, itself included. A link counts as cut after so many `misses`.
 pub fn reach(view: &View, voter: &MemberView, misses: u32) -> usize {
     view.voters().filter(|other| !is_cut(view, voter, other, misses)).count()
+}
+
+/// How many of them it reaches over links that neither miss a probe now nor keep losing some.
+pub fn steady_reach(view: &View, voter: &MemberView) -> usize {
+    view.voters().filter(|other| !shows(view, voter, other, |link| link.misses > 0 || is_lossy(link))).count()
 }
 
 /// The reason, if a site does not reach a member that a third site reaches.
@@ -33,23 +47,29 @@ pub fn partition(view: &View, from: &SiteName, to: &MemberView) -> Option<Reason
     (is_reached && link(from).is_some_and(|link| !link.up())).then(reason)
 }
 
-/// The reason, if a member serves reads under a leader whose site has failed to probe it for a while: raft has old
-/// connections and small heartbeats.
+fn unreliable(leader: &MemberView, m: &MemberView, how: &str) -> Reason {
+    Reason::new(Code::LinkUnreliable).maybe_site(leader.site()).member(m.id).detail(how)
+}
+
+/// The reason, if a member serves reads although the probes between it and the leader have failed for a while: raft has
+/// old connections and small heartbeats.
 pub fn only_raft_passes(view: &View, m: &MemberView) -> Option<Reason> {
-    let (leader, status) = (view.leader?, view.report(m)?.status.as_ref()?);
-    let from = view.site_of(leader)?;
-    let serves = status.ready && status.leader == Some(leader);
+    let (leader, status) = (view.member(view.leader?)?, view.report(m)?.status.as_ref()?);
     // The last report of a site that has failed is recent for longer than three probes take.
-    (serves && view.reachable(from)?.link(m.id)?.misses >= 2 * DOWN).then(|| {
-        let how = "old connections work, and new ones or large packets fail";
-        Reason::new(Code::LinkUnreliable).site(from).member(m.id).detail(how)
-    })
+    (status.reads_through() == Some(leader.id) && is_cut(view, leader, m, 2 * DOWN))
+        .then(|| unreliable(leader, m, "old connections work, and new ones or large packets fail"))
 }
 
 /// The link that explains why a member is not seen alive, although it is not lost.
 pub fn explains(view: &View, m: &MemberView) -> Option<Reason> {
-    let sites = view.leader.and_then(|leader| view.site_of(leader)).map(|leads| [leads, &view.me])?;
-    only_raft_passes(view, m).or_else(|| sites.into_iter().find_map(|from| partition(view, from, m)))
+    let leader = view.member(view.leader?)?;
+    let answers = view.report(m).is_some_and(|local| local.status.is_some());
+    let lossy = || {
+        (answers && shows(view, leader, m, is_lossy))
+            .then(|| unreliable(leader, m, "it keeps losing packets"))
+    };
+    let cut = || [leader.site()?, &view.me].into_iter().find_map(|from| partition(view, from, m));
+    only_raft_passes(view, m).or_else(cut).or_else(lossy)
 }
 
 /// The most of these voters that one of them could lead.
@@ -143,6 +163,21 @@ pub(crate) mod tests {
             explained("b", &[('a', 3)], 3, serves),
             Some((Code::NonTransitivePartition, "a".to_owned()))
         );
+    }
+
+    #[test]
+    fn a_link_that_keeps_losing_probes_is_not_steady_and_explains_a_missing_member() {
+        let judged = |lost, answers: bool| {
+            let mut view = view("abc", &[]);
+            let report = Arc::make_mut(view.sites[2].observation.as_mut().unwrap());
+            report.links[0].unreliable = Some(Unreliable { lost, late: 20 });
+            report.members[0].status.take_if(|_| !answers);
+            let reaches: Vec<_> = view.members.iter().map(|m| steady_reach(&view, m)).collect();
+            (reaches, explains(&view, &view.members[2]).map(|reason| reason.code))
+        };
+        assert_eq!(judged(4, true), (vec![3, 3, 3], None));
+        assert_eq!(judged(5, true), (vec![2, 3, 2], Some(Code::LinkUnreliable)));
+        assert_eq!(judged(5, false).1, None);
     }
 
     #[test]

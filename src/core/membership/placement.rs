@@ -15,7 +15,7 @@ use crate::reason::Code;
 /// How long a disk has to be slow.
 pub const DISK_MS: u64 = 30_000;
 /// A disk is slow if a sync takes longer than this, and so many times as long as on another one.
-const SLOW_MS: u32 = 50;
+pub(crate) const SLOW_MS: u32 = 50;
 const SLOW_TIMES: u32 = 5;
 /// The waits double at most so often.
 const DOUBLINGS: u32 = 10;
@@ -147,7 +147,7 @@ pub fn difference(
     let fails = |m: &MemberView| report(m).is_some_and(maker::fails);
     let beats = |cause: Cause, one: &MemberView, other: &MemberView| match cause {
         // One miss counts: the difference has to last much longer than three of them.
-        Cause::Reach => links::reach(view, one, 1) > links::reach(view, other, 1),
+        Cause::Reach => links::steady_reach(view, one) > links::steady_reach(view, other),
         Cause::Agent => report(one).is_some() && other.site().is_some_and(|site| view.is_away(site)),
         // The cause of a failure may be the same everywhere, so a voter has to prove that it is not.
         Cause::Backups => {
@@ -193,7 +193,7 @@ pub fn better(view: &View, desired: &Desired, prefer: &[SiteName]) -> Vec<Move> 
     let mut all: Vec<_> = view.voters().filter_map(better).filter(is_free).collect();
     all.sort_by_key(|(m, cause)| {
         let is_slow = slow(&view.members).any(|id| id == m.id);
-        let reach = std::cmp::Reverse(links::reach(view, m, 1));
+        let reach = std::cmp::Reverse(links::steady_reach(view, m));
         (reach, *cause, is_slow, preference(prefer, m), commit_us(view, m), m.id)
     });
     all.into_iter().map(|(m, cause)| Move { from: leader.id, to: m.id, cause }).collect()

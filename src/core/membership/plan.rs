@@ -4,6 +4,7 @@
 mod model;
 
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
+use crate::federation::member::Process;
 use crate::federation::observed::SlotOffer;
 use crate::federation::spec::AdoptMode;
 use crate::federation::view::{Desired, Liveness, MemberView, Pending, View};
@@ -22,7 +23,7 @@ pub use model::{Planned, Remark, plan};
 pub const STUCK_LEARNER_MS: u64 = 300_000;
 
 /// A database of so many bytes is worth a move of the leader, to send it within a site.
-const LARGE: u64 = 1 << 30;
+const LARGE: u64 = 1_073_741_824;
 
 /// The next step, or why there is none.
 pub fn next(view: &View, desired: &Desired) -> Decision {
@@ -111,6 +112,11 @@ pub(crate) fn missing(view: &View, m: &MemberView) -> Reason {
     }
     if let Some(reason) = links::explains(view, m) {
         return reason;
+    }
+    // It carries the traffic to the other members.
+    if view.report(m).is_some_and(|local| local.process == Process::Unknown && local.status.is_some()) {
+        let how = "its etcd answers, and its supervisor does not; kill that process or delete its pod, which keeps the data";
+        return Reason::new(Code::HostFault).member(m.id).maybe_site(m.site()).detail(how);
     }
     let unrecorded =
         m.site().and_then(|site| view.reachable(site)).is_some_and(|observation| observation.record.missing);

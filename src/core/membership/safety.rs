@@ -588,7 +588,8 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
             return Err(about(Code::NotSettled, voter));
         }
         if voter.reports_learner == Some(true) || !is_ready(view, voter) {
-            return Err(about(Code::PromotionNotSettled, voter));
+            let link = super::links::explains(view, voter).filter(|_| voter.reports_learner != Some(true));
+            return Err(link.unwrap_or_else(|| about(Code::PromotionNotSettled, voter)));
         }
     }
     if let Some(m) = view.divergent().find(|m| Some(m.id) != goes) {

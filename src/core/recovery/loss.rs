@@ -1,7 +1,7 @@
 //! Which data `quorate recover` proposes to start with, and what is lost with them. Pure.
 
 use crate::backup::{Copies, Earlier};
-use crate::condition::{ConditionStatus, ConditionType, Status};
+use crate::condition::{ConditionStatus, ConditionType, Status, names};
 use crate::federation::member::IncarnationState;
 use crate::federation::observed::SiteObservation;
 use crate::federation::spec::RestoreMode;
@@ -31,6 +31,33 @@ pub struct Loss {
     pub saved: Option<(Revision, u64)>,
 }
 
+/// Rule I28. `sites` has the last reports of those that are not declared lost.
+fn no_start_would_do(status: &Status, sites: &[&SiteObservation], name: &str) -> Result<(), Refusal> {
+    let voters = |sites: &[&SiteObservation]| sites.iter().map(|site| super::survivors(site)).sum::<usize>();
+    let with_data = sites.iter().copied().filter(|site| super::survivors(site) > 0);
+    let (answering, silent): (Vec<_>, Vec<_>) = with_data.partition(|site| answers(status, &site.site));
+    let (whole, silent) = (voters(&answering), names(silent.iter().map(|site| &site.site)));
+    if whole >= status.possible_quorum() {
+        let text = format!(
+            "not recovered (rule I28): {whole} voters of {name} have their data, which is a majority"
+        );
+        let hint = "start or restart these members and repair the links between them, which loses no data; `quorate status` names the cause";
+        return Err(Refusal { text, hint });
+    }
+    if voters(sites) >= status.possible_quorum() {
+        let text = format!(
+            "not recovered (rule I28): a majority of {name} may have its data, and no agent answers at {silent}"
+        );
+        let hint = "start the agent there and repair the link; if a site is permanently lost, name it with --lost-site";
+        return Err(Refusal { text, hint });
+    }
+    Ok(())
+}
+
+fn answers(status: &Status, site: &SiteName) -> bool {
+    status.sites.iter().any(|one| one.reachable && one.name == site.as_str())
+}
+
 impl Loss {
     /// Chooses the most recent data, unless the operator has chosen `from`.
     pub fn of(
@@ -53,17 +80,8 @@ impl Loss {
                 "--at or --revision rolls it back, and `quorate undo` brings back single keys",
             );
         }
-        let answers =
-            |site: &SiteName| status.sites.iter().any(|one| one.reachable && one.name == site.as_str());
-        let whole: usize =
-            sites.iter().filter(|site| answers(&site.site)).map(|site| super::survivors(site)).sum();
-        if whole >= status.possible_quorum() && !diverged {
-            return refused(
-                format!(
-                    "not recovered (rule I28): {whole} voters of {name} have their data, which is a majority"
-                ),
-                "start or restart these members and repair the links between them, which loses no data; `quorate status` names the cause",
-            );
+        if !diverged {
+            no_start_would_do(status, sites, &name)?;
         }
         let newest = earlier.iter().max_by_key(|found| (found.deleted_at.is_none(), found.saved_at));
         let Some(uid) = status.uid.or_else(|| Some(newest?.uid)) else {

@@ -45,6 +45,11 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Its supervisor has seen it answer and fall silent, perhaps before this agent has started.
+    pub fn fell_silent(&mut self) {
+        self.last.get_or_insert_default();
+    }
+
     /// Takes the result of a poll. `excused`: it has served a read in another way, or does planned work.
     pub fn note(&mut self, status: Option<&Status>, excused: bool, now: u64) {
         let works = status.is_some_and(|status| {
@@ -136,6 +141,14 @@ mod tests {
             change(&mut status);
             assert_eq!(idle(Some(status), false), None);
         }
+    }
+
+    #[test]
+    fn a_new_agent_takes_the_word_of_the_supervisor() {
+        let mut progress = Progress::default();
+        progress.fell_silent();
+        progress.note(None, false, 3);
+        assert_eq!(progress.idle_ms(10), Some(7));
     }
 
     #[test]

@@ -9,9 +9,9 @@ use super::probe::sum;
 
 /// Faster syncs are reported as this, ms. Each change of the report makes the agents of all sites reconcile.
 const FAST_MS: u32 = 10;
-/// A measurement needs so many syncs, and is valid for so many ms.
+/// A measurement needs so many syncs, and is valid for so many ms: an idle etcd makes none, and its disk stays as it is.
 const SYNCS: u64 = 5;
-const VALID_MS: u64 = 60_000;
+const VALID_MS: u64 = 3_600_000;
 /// A limit is reported once so many tenths of it are used.
 const TENTHS: u64 = 9;
 
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(after(20, &[2, 2, 2, 2, 5_000]), Some(10));
         assert_eq!(after(30, &[400; 5]), Some(400));
         assert_eq!(after(40, &[300; 5]), Some(400), "within a third");
-        assert_eq!([after(100, &[]), after(101, &[])], [Some(400), None]);
+        assert_eq!([after(3_640, &[]), after(3_641, &[])], [Some(400), None]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Counts the exits of etcd that were not planned. The count is on the volume, so that it outlives a pod. It is only
 //! for display, so a file that cannot be read or written stops nothing.
 
-use quorate_core::federation::member::Health;
+use quorate_core::federation::member::{Health, Process};
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
 
@@ -40,10 +40,12 @@ impl Supervisor {
 
     pub(super) fn health(&self) -> Health {
         let own = self.past.incarnation.is_some_and(|id| self.is_here(id)).then(|| self.past.health.clone());
-        let limit = match &self.phase {
-            Phase::Running(running) => running.strain.limit.clone(),
-            Phase::Idle { .. } | Phase::Waiting { .. } => None,
+        let (limit, silent) = match &self.phase {
+            Phase::Running(running) => {
+                (running.strain.limit.clone(), self.process == Process::Running && !running.answers)
+            }
+            Phase::Idle { .. } | Phase::Waiting { .. } => (None, false),
         };
-        Health { limit, ..own.unwrap_or_default() }
+        Health { limit, silent, ..own.unwrap_or_default() }
     }
 }

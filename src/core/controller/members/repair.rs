@@ -59,9 +59,13 @@ impl Controller {
     fn progress(&self) -> Vec<((IncarnationId, u64), Progress)> {
         let planned = self.hibernation().is_some() || self.facts.maintenance || self.defragments();
         let noted = |i: &Incarnation| {
-            let start = (i.id, self.running_etcd(i)?.0.starts);
+            let (report, _) = self.running_etcd(i)?;
+            let start = (i.id, report.starts);
             let known = self.repairing.running.iter().find(|(known, _)| *known == start);
             let mut progress = known.map(|(_, progress)| *progress).unwrap_or_default();
+            if report.health.as_ref().is_some_and(|health| health.silent) {
+                progress.fell_silent();
+            }
             progress.note(
                 self.observer.status(&i.slot),
                 planned || self.observer.leading() == Some(&i.slot),

@@ -23,8 +23,7 @@ const CONNECT_MS: u64 = 120_000;
 const RECONNECT_MS: u64 = 5_000;
 /// An answer is late if it takes so much longer than the fastest one, microseconds.
 const LATE_US: u32 = 300_000;
-/// A link is unreliable if it has failed so often, or so many probes were late.
-const OUTAGES: u32 = 5;
+/// A link is unreliable too if so many probes were late.
 const LATE: u32 = 16;
 /// The age of a link is capped: more proves nothing, and a number that always grows would be a change each second.
 const GOOD_CAP_MS: u64 = 2 * PROVEN_MS;
@@ -93,7 +92,7 @@ impl Row {
             self.distance.published().map_or((0, 0), |distance| (distance.rtt_us, distance.least_us));
         let count = |bits: u64| u8::try_from(bits.count_ones()).unwrap_or(u8::MAX);
         let outages = (self.lost & !(self.lost >> 1)).count_ones();
-        let unreliable = (outages >= OUTAGES || self.late.count_ones() >= LATE)
+        let unreliable = (outages >= Unreliable::OUTAGES || self.late.count_ones() >= LATE)
             .then(|| Unreliable { lost: count(self.lost), late: count(self.late) });
         Link {
             member,
@@ -130,10 +129,10 @@ impl Links {
         REACHABLE_MS + 2 * self.rtt_ms()
     }
 
-    /// Whether the peer port of some member is unreachable from here. The links of all sites together show who is cut
+    /// Whether some peer port has missed one of the last sixteen probes. The links of all sites together show who is cut
     /// off, and they have to be recent for that.
     pub(crate) fn cut_off(&self) -> bool {
-        self.listed.values().any(|row| row.misses >= 3)
+        self.listed.values().any(|row| row.lost.trailing_zeros() < 16)
     }
 
     /// Whether the peer port of a member is reachable from here.

@@ -31,7 +31,9 @@ pub(super) fn status(
         view.history.changes.last().filter(|last| last.to == leader.id).map(|last| last.reason.as_str());
     let how = match (last, Cause::ALL.into_iter().find(|cause| Some(cause.name()) == last)) {
         (_, Some(cause)) => format!("took over because it {}", cause.words()[1]),
-        (Some(LEADER_DOWN), _) => "was elected when the last leader went down".to_owned(),
+        (Some(LEADER_DOWN), _) => {
+            "was elected when the last leader was down or unreachable from here".to_owned()
+        }
         (Some(ELECTION), _) => "was elected while the last leader ran".to_owned(),
         (Some(_), _) => "took over for planned work".to_owned(),
         (None, _) => "leads".to_owned(),
@@ -68,7 +70,10 @@ fn passed_over<'a>(
     Some((
         m,
         match placement::difference(view, prefer, m, leader) {
-            _ if !m.liveness.alive() => "is not alive",
+            _ if m.site().is_some_and(|site| view.reachable(site).is_none()) => {
+                "has an agent that is unreachable"
+            }
+            _ if !m.liveness.alive() => "is not seen alive",
             Some((cause, false)) => cause.words()[2],
             _ if placement::is_eligible(view, desired, m) => "waits for the agents of a majority",
             _ => "lags, or is about to be restarted or removed",
