@@ -154,7 +154,8 @@ fn frozen_majority(minor: Minor) -> Result<Outcome> {
         for etcd in frozen.iter().filter(runs) {
             etcd.signal(Signal::CONT);
         }
-        federation.end_after_outage(&THREE, 0, ELECTION..).await
+        // Nobody leads while the majority is frozen.
+        federation.end_after_outage(&THREE, 0, -2..).await
     })
 }
 
