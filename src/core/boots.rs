@@ -55,10 +55,7 @@ impl Boots {
 
     /// A message on the stream of an agent was accepted.
     pub fn received(&mut self, boot: &Boot, now: u64) {
-        match &mut self.accepted {
-            Some((accepted, at)) if accepted == boot => *at = now,
-            other => *other = Some((boot.clone(), now)),
-        }
+        self.accepted = Some((boot.clone(), now));
     }
 
     /// The stream of an agent has ended.
@@ -104,9 +101,10 @@ mod tests {
     fn a_second_agent_is_refused_and_named_while_the_first_one_sends() {
         let (mut boots, site) = (accepting(1), SiteName::new("west").unwrap());
         assert!(boots.admits(&boot(1), 500) && !boots.admits(&boot(2), 1_000));
+        boots.received(&boot(1), 1_000);
         assert_eq!(boots.duplicate(&site, 1_000), None, "the first one may have lost its power");
         boots.received(&boot(1), 2_000);
-        assert!(!boots.admits(&boot(2), 3_000));
+        assert!(!boots.admits(&boot(2), 3_000) && boots.admits(&boot(1), 3_000));
         let text = boots.duplicate(&site, 3_000).unwrap().to_string();
         assert!(text.ends_with("10.0.0.1 is accepted, and the one from 10.0.0.2 is refused"), "{text}");
         assert_eq!(boots.duplicate(&site, 3_000 + REMEMBERED_MS), None);

@@ -70,3 +70,43 @@ pub fn unmanaged(view: &View) -> Option<Reason> {
     };
     Some(cut.unwrap_or_else(|| Reason::new(code).member(leader).maybe_site(site)))
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::membership::safety;
+
+    /// The view of b while the agent of the leader at a is away. The member at c serves no reads.
+    pub(crate) fn witnessed() -> View {
+        let mut view = links::tests::view("abc", &[]);
+        (view.me, view.leader, view.own_leads) = (view.sites[1].name.clone(), None, false);
+        (view.witness, view.sites[0].age_ms) = (Some(Witness { leader: MemberId(1), term: Term(9) }), None);
+        for (number, site) in view.sites.iter_mut().enumerate() {
+            let status =
+                Arc::make_mut(site.observation.as_mut().unwrap()).members[0].status.as_mut().unwrap();
+            (status.leader, status.term, status.ready) = (Some(MemberId(1)), Term(9), number == 1);
+            view.members[number].liveness = Liveness::Unknown(Code::QuorumLost);
+        }
+        view
+    }
+
+    #[test]
+    fn only_the_members_that_serve_under_the_witnessed_leader_are_alive() {
+        let view = witnessed();
+        let seen = seen(&view);
+        assert_eq!((seen.leader, seen.term), (Some(MemberId(1)), Term(9)));
+        assert_eq!(seen.members.iter().map(|m| m.liveness.alive()).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(safety::i11_quorum_lost_hands_off(&view).unwrap_err().code, Code::ExecutorUnavailable);
+    }
+
+    #[test]
+    fn beside_a_leader_the_missing_agent_is_named() {
+        let mut view = links::tests::view("abc", &[]);
+        view.members[2].liveness = Liveness::Unknown(Code::MemberUnresponsive);
+        assert_eq!(unmanaged(&view).unwrap().code, Code::MemberUnresponsive);
+        view.sites[2].age_ms = None;
+        assert_eq!(unmanaged(&view).unwrap().code, Code::PeerUnreachable);
+    }
+}

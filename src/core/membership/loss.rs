@@ -174,9 +174,9 @@ fn second(model: &View) -> Vec<Second> {
         let is_in = |slot: &Slot| {
             [format!("site {}", slot.site), format!("zone {}/{}", slot.site, slot.zone)].contains(&what)
         };
-        let linked = links::is_writable(model, |m| m.slot.as_ref().is_some_and(is_in))
+        let writable = links::is_writable(model, |m| m.slot.as_ref().is_some_and(is_in))
             && (what != ANY || links::spare_members(model) > 0);
-        Second { writable: linked && arithmetic.margin() >= 0, what, arithmetic }
+        Second { what, arithmetic, writable }
     };
     let member = (now.alive > 0).then(|| (ANY.to_owned(), 1));
     member.into_iter().chain(domains).map(row).collect()
@@ -190,6 +190,27 @@ mod tests {
     fn outlook(story: &str, losses: &[Loss]) -> Outlook {
         let story = Story::read(story);
         simulate(&story.view(), &story.desired(), losses).unwrap()
+    }
+
+    #[test]
+    fn a_second_loss_is_judged_by_the_members_of_its_site_and_by_the_links() {
+        let rows = |view: &View| {
+            second(view).into_iter().map(|row| (row.arithmetic.alive, row.writable)).collect::<Vec<_>>()
+        };
+        let crowded = Story::read("member 1 a-0 leader\nmember 2 a-1\nmember 3 b").view();
+        assert_eq!(rows(&crowded), [(2, true), (1, false), (2, true)]);
+        assert_eq!(
+            rows(&links::tests::view("abc", &[('b', 3)])),
+            [(2, false), (2, false), (2, true), (2, true)]
+        );
+    }
+
+    #[test]
+    fn a_witness_does_not_outlive_the_loss_of_a_majority() {
+        let (view, desired) = (witness::tests::witnessed(), Story::read("wish a b c\nmember 1 a").desired());
+        let outlook =
+            simulate(&view, &desired, &[Loss::Member(MemberId(2)), Loss::Member(MemberId(3))]).unwrap();
+        assert_eq!(outlook.silent.1.reason().map(|reason| reason.code), Some(Code::QuorumLost));
     }
 
     fn site(name: &str) -> Loss {

@@ -588,7 +588,7 @@ fn settled_without(view: &View, goes: Option<MemberId>) -> Verdict {
             return Err(about(Code::NotSettled, voter));
         }
         if voter.reports_learner == Some(true) || !is_ready(view, voter) {
-            let link = super::links::explains(view, voter).filter(|_| voter.reports_learner != Some(true));
+            let link = super::links::explains(view, voter);
             return Err(link.unwrap_or_else(|| about(Code::PromotionNotSettled, voter)));
         }
     }

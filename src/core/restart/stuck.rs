@@ -164,6 +164,13 @@ mod tests {
         assert!(judged("ab", &[]) && judged("abc", &[('a', 2)]));
         assert!(!judged("a", &[]) && !judged("bc", &[]));
         assert!(!judged("ab", &[('a', 2)]) && !judged("ab", &[('b', 1)]));
+        let mut view = View { leader: None, ..crate::membership::links::tests::view("abc", &[]) };
+        for site in &mut view.sites {
+            let report = std::sync::Arc::make_mut(site.observation.as_mut().unwrap());
+            report.members[0].stuck = true;
+            report.links.iter_mut().for_each(|link| link.misses = 1);
+        }
+        assert!(!is_majority(&view, MemberId(1), 3), "one missed probe is a doubt");
     }
 
     #[test]

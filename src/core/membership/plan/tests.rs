@@ -254,3 +254,32 @@ fn only_the_restart_of_one_of_two_voters_needs_an_override_which_names_its_pause
     assert_eq!(waits("member 2 west"), Some((Code::RestartPausesWrites, 11)));
     assert_eq!(waits(""), Some((Code::PeerRootsUnread, 0)));
 }
+
+#[test]
+fn a_large_database_is_sent_by_a_sound_voter_at_the_site_of_the_learner() {
+    use crate::federation::member::VolumeUse;
+
+    let story = Story::read("wish a b c\nmember 1 a leader\nmember 2 b\nmember 3 c");
+    let sender = |site: &str, change: fn(&mut View)| {
+        let mut view = story.view();
+        view.members[0].space.size = LARGE;
+        change(&mut view);
+        beside_learner(&view, &story.desired(), &SiteName::new(site).unwrap()).map(|id| id.0)
+    };
+    assert_eq!(["a", "b", "c", "d"].map(|site| sender(site, |_| {})), [None, Some(2), Some(3), None]);
+    assert_eq!(sender("c", |view| view.members[0].space.size = LARGE - 1), None);
+    assert_eq!(sender("c", |view| view.members[2].restart = true), None);
+    assert_eq!(sender("c", |view| view.members[2].admitted = true), None);
+    let disks = |view: &mut View| {
+        for (m, ms) in view.members.iter_mut().zip([60, 10, 400]) {
+            m.space.volume = Some(VolumeUse { size: 1, free: 1, defragmented_s: None, sync_ms: Some(ms) });
+        }
+    };
+    assert_eq!(["b", "c"].map(|site| sender(site, disks)), [Some(2), None]);
+    let far = Story::read(
+        "wish a b c\nmember 1 a leader\nmember 2 b\nmember 3 c\ndistance a b 10\ndistance a c 80\ndistance b c 80",
+    );
+    let mut view = far.view();
+    view.members[0].space.size = LARGE;
+    assert_eq!(beside_learner(&view, &far.desired(), &SiteName::new("c").unwrap()), Some(MemberId(3)));
+}
