@@ -60,7 +60,8 @@ impl World {
     pub(crate) fn reasons(&self) -> String {
         let read = self.names.iter().enumerate().filter_map(|(s, site)| {
             let status = self.agent(s)?.controller.published(Events::default(), &[]).status;
-            Some(format!("{site}: {}", status.reason?))
+            let backups = || quorate_core::backup::ready(self.agent(s)?.controller.view()?, None).err();
+            Some(format!("{site}: {}", status.reason.or_else(backups)?))
         });
         read.collect::<Vec<_>>().join("; ")
     }

@@ -46,6 +46,8 @@ pub struct Truth {
     pub(crate) highest: Vec<(Epoch, Seq)>,
     pub(crate) alive_at: Vec<u64>,
     pub(crate) steady_since: Vec<u64>,
+    /// The last time at which no leader had a quorum.
+    pub(crate) leaderless_at: u64,
     pub(crate) led_at: Vec<u64>,
     pub(crate) quorum_at: u64,
     pub(crate) conf: Option<Arc<Conf>>,
@@ -73,6 +75,7 @@ impl Truth {
             highest: vec![(Epoch(0), Seq(0)); sites],
             alive_at: Vec::new(),
             steady_since: Vec::new(),
+            leaderless_at: 0,
             led_at: Vec::new(),
             quorum_at: super::scenario::BEGIN_MS,
             conf: None,
@@ -185,7 +188,10 @@ impl Truth {
         {
             *since = now;
         }
-        let leader = cluster.true_leader()?;
+        let Some(leader) = cluster.true_leader() else {
+            self.leaderless_at = now;
+            return None;
+        };
         self.quorum_at = now;
         self.led_at[leader] = now;
         let conf = cluster.nodes[leader].conf();

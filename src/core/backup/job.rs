@@ -99,7 +99,7 @@ pub struct BackupJob {
     pub wanted: Wanted,
     /// The highest revision of this epoch that another site holds.
     pub elsewhere: Revision,
-    /// A site could not verify the local newest set.
+    /// A site could not verify the local newest set, or has long been unable to complete it.
     pub rejected: bool,
     /// The reachable sites that report less than this one holds, or another set.
     pub lacking: Vec<SiteName>,

@@ -186,10 +186,9 @@ pub fn better(view: &View, desired: &Desired, prefer: &[SiteName]) -> Vec<Move> 
         return Vec::new();
     }
     let better = |m| Some((m, difference(view, prefer, m, leader).filter(|(_, better)| *better)?.0));
-    // A planned restart waits for the voter that the leader does not reach.
-    let is_free = |(m, cause): &(&MemberView, Cause)| {
-        (!m.restart || *cause == Cause::Reach) && can_lead(view, desired, m)
-    };
+    // A planned restart may wait for the end of that very fault.
+    let is_free =
+        |(m, cause): &(&MemberView, Cause)| (!m.restart || cause.is_fault()) && can_lead(view, desired, m);
     let mut all: Vec<_> = view.voters().filter_map(better).filter(is_free).collect();
     all.sort_by_key(|(m, cause)| {
         let is_slow = slow(&view.members).any(|id| id == m.id);

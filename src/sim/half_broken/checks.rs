@@ -34,9 +34,9 @@ impl World {
         let (serves, now) = (self.members_at(s).any(reads) && !agent.missing(), self.now);
         // A longer pause of the agent begins the count again.
         let since = agent.served.filter(|(_, last)| now < last + 3_000).map_or(now, |(since, _)| since);
-        // So does a start of a member between two calls.
+        // So does a start of a member, or a true loss of the quorum, between two calls.
         let started = self.members_at(s).filter_map(|(_, at)| self.truth.steady_since.get(at).copied()).min();
-        let since = since.max(started.unwrap_or(0));
+        let since = since.max(started.unwrap_or(0)).max(self.truth.leaderless_at);
         agent.served = serves.then_some((since, now));
         let is_whole = |view: &View| view.leader.is_some() && view.voters().all(|m| m.liveness.alive());
         let is_lost = || {

@@ -17,6 +17,8 @@ use crate::membership::step::{Decision, StepKind};
 use crate::reason::{Code, Reason};
 use crate::recovery;
 
+/// A set that no copy repairs in this time is replaced: it lists a file that only an earlier leader had.
+const PARTIAL_MS: u64 = 60_000;
 /// How long backups continue while no leader is known. A busy leader may miss a few status requests, and a full snapshot
 /// of minutes must not start again each time.
 const LEADERLESS_MS: u64 = 10_000;
@@ -32,6 +34,8 @@ pub(crate) struct Assigned {
     /// For how long the site of the leader has made no backups, and the local member that is backed up instead.
     unmade: Lasting<()>,
     stand_in: Option<Slot>,
+    /// For how long the newest set has not been whole at some site.
+    partial: Lasting<()>,
     /// The request for the last backup before a rollback.
     pub(crate) last_request: Option<Wanted>,
 }
@@ -89,8 +93,10 @@ impl Controller {
             job.wanted = backup::wanted(view);
             job.elsewhere =
                 others().map(|(_, copies)| copies).filter(ours).map(|c| c.last).max().unwrap_or_default();
-            job.rejected =
-                backup::reachable(view).any(|(_, copies)| copies.rejected && copies.chain == own.chain);
+            let same_set = || backup::reachable(view).filter(|(_, copies)| copies.chain == own.chain);
+            self.backups.partial.note(self.now, same_set().any(|(_, copies)| copies.partial).then_some(()));
+            job.rejected = same_set().any(|(_, copies)| copies.rejected)
+                || self.backups.partial.ms(&(), self.now) >= Some(PARTIAL_MS);
             job.lacking =
                 others().filter(|(_, copies)| lacks(copies)).map(|(site, _)| site.clone()).collect();
         }

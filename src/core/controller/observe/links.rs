@@ -85,14 +85,18 @@ impl Row {
         self.distance.add(now, rtt);
     }
 
+    /// How often the probes have begun to fail.
+    const fn outages(&self) -> u32 {
+        (self.lost & !(self.lost >> 1)).count_ones()
+    }
+
     fn link(&self, member: MemberId, now: u64) -> Link {
         let good_ms = self.good_since.map_or(0, |since| now.saturating_sub(since).clamp(1, GOOD_CAP_MS));
         let stale = self.probed_at.is_none_or(|at| now.saturating_sub(at) > PROBE_MS);
         let (rtt_us, least_us) =
             self.distance.published().map_or((0, 0), |distance| (distance.rtt_us, distance.least_us));
         let count = |bits: u64| u8::try_from(bits.count_ones()).unwrap_or(u8::MAX);
-        let outages = (self.lost & !(self.lost >> 1)).count_ones();
-        let unreliable = (outages >= Unreliable::OUTAGES || self.late.count_ones() >= LATE)
+        let unreliable = (self.outages() >= Unreliable::OUTAGES || self.late.count_ones() >= LATE)
             .then(|| Unreliable { lost: count(self.lost), late: count(self.late) });
         Link {
             member,
@@ -129,10 +133,10 @@ impl Links {
         REACHABLE_MS + 2 * self.rtt_ms()
     }
 
-    /// Whether some peer port has missed one of the last sixteen probes. The links of all sites together show who is cut
+    /// Whether some peer port has missed one of the last sixteen probes, or counts as unreliable. The links of all sites together show who is cut
     /// off, and they have to be recent for that.
     pub(crate) fn cut_off(&self) -> bool {
-        self.listed.values().any(|row| row.lost.trailing_zeros() < 16)
+        self.listed.values().any(|row| row.lost.trailing_zeros() < 16 || row.outages() >= Unreliable::OUTAGES)
     }
 
     /// Whether the peer port of a member is reachable from here.

@@ -64,7 +64,7 @@ fn a_voter_that_is_about_to_stop_does_not_take_over() {
 }
 
 #[test]
-fn a_voter_that_waits_for_a_restart_takes_over_only_for_a_cut_link() {
+fn a_voter_that_waits_for_a_restart_takes_over_only_for_a_fault() {
     for (cuts, expected) in [(&[('a', 2)][..], &[(3, Cause::Reach)][..]), (&[], &[])] {
         let mut view = view("abc", cuts);
         view.members[2].restart = true;
