@@ -13,7 +13,7 @@ use quorate_core::backup::Earlier;
 use quorate_core::condition::Status;
 use quorate_core::federation::spec::{RestoreMode, RestoreSpec};
 use quorate_core::id::{Confirmed, Epoch, SiteName, Uid};
-use quorate_core::recovery::loss::{Loss, Refusal, usable};
+use quorate_core::recovery::loss::{Loss, Refusal, awaited, usable};
 use quorate_core::report::FederationReport;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
@@ -216,6 +216,11 @@ fn after_disaster(args: &Args, report: &FederationReport) -> Result<(RestoreSpec
         args.from.map(RestoreMode::from),
     )
     .map_err(|Refusal { text, hint }| Failure::message(Exit::Unsafe, text).hint(hint))?;
+    if let Some(silent) = awaited(&report.status, &sites) {
+        eprintln!(
+            "warning: a majority may still have its data, and no agent answers at {silent}. Start it there first, which loses nothing (rule I28). The recovery waits until that site answers, or is named with --lost-site."
+        );
+    }
     let value = json!({
         "savedRevision": loss.saved.map(|(revision, _)| revision), "seenRevision": loss.seen,
         "lossRevisions": loss.revisions(), "lossSeconds": seconds(&loss),

@@ -31,27 +31,25 @@ pub struct Loss {
     pub saved: Option<(Revision, u64)>,
 }
 
-/// Rule I28. `sites` has the last reports of those that are not declared lost.
+/// Rule I28.
 fn no_start_would_do(status: &Status, sites: &[&SiteObservation], name: &str) -> Result<(), Refusal> {
-    let voters = |sites: &[&SiteObservation]| sites.iter().map(|site| super::survivors(site)).sum::<usize>();
-    let with_data = sites.iter().copied().filter(|site| super::survivors(site) > 0);
-    let (answering, silent): (Vec<_>, Vec<_>) = with_data.partition(|site| answers(status, &site.site));
-    let (whole, silent) = (voters(&answering), names(silent.iter().map(|site| &site.site)));
-    if whole >= status.possible_quorum() {
-        let text = format!(
-            "not recovered (rule I28): {whole} voters of {name} have their data, which is a majority"
-        );
-        let hint = "start or restart these members and repair the links between them, which loses no data; `quorate status` names the cause";
-        return Err(Refusal { text, hint });
+    let whole: usize =
+        sites.iter().filter(|site| answers(status, &site.site)).map(|site| super::survivors(site)).sum();
+    if whole < status.possible_quorum() {
+        return Ok(());
     }
-    if voters(sites) >= status.possible_quorum() {
-        let text = format!(
-            "not recovered (rule I28): a majority of {name} may have its data, and no agent answers at {silent}"
-        );
-        let hint = "start the agent there and repair the link; if a site is permanently lost, name it with --lost-site";
-        return Err(Refusal { text, hint });
-    }
-    Ok(())
+    let text =
+        format!("not recovered (rule I28): {whole} voters of {name} have their data, which is a majority");
+    let hint = "start or restart these members and repair the links between them, which loses no data; `quorate status` names the cause";
+    Err(Refusal { text, hint })
+}
+
+/// The sites that do not answer and are not declared lost, if a majority had its data with them. The agents wait for
+/// these sites, and refuse if that is still so.
+pub fn awaited(status: &Status, sites: &[SiteObservation]) -> Option<String> {
+    let silent = sites.iter().filter(|site| !answers(status, &site.site) && super::survivors(site) > 0);
+    let may_survive = sites.iter().map(super::survivors).sum::<usize>() >= status.possible_quorum();
+    Some(names(silent.map(|site| &site.site))).filter(|names| may_survive && !names.is_empty())
 }
 
 fn answers(status: &Status, site: &SiteName) -> bool {
