@@ -226,7 +226,7 @@ impl Status {
         self.conditions.iter().any(|found| found.kind == kind && found.status == ConditionStatus::True)
     }
 
-    /// The most voters that a majority may need. Without a leader nobody knows whether a learner was promoted.
+    /// The most voters that a majority may need. Without a leader it is not known whether a learner was promoted.
     pub fn possible_quorum(&self) -> usize {
         crate::membership::quorum::quorum(self.members.len()).max(self.arithmetic.quorum)
     }
