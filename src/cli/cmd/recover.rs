@@ -8,12 +8,13 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use quorate_core::backup::Earlier;
-use quorate_core::condition::Status;
+use quorate_core::condition::{ConditionType, Status};
 use quorate_core::federation::spec::{RestoreMode, RestoreSpec};
 use quorate_core::id::{Confirmed, Epoch, SiteName, Uid};
-use quorate_core::recovery::loss::{Loss, Refusal, awaited, usable};
+use quorate_core::recovery::loss::{Loss, Refusal, awaited, surviving_majority, usable};
 use quorate_core::report::FederationReport;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
@@ -24,9 +25,13 @@ use super::apply::{self, Done, Restore, WaitArgs};
 use super::snapshot::when::When;
 use super::snapshots::time;
 use super::target::{Target, federation, full_name};
+use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::table::wrap;
 use crate::output::{Plain, json, print};
+
+/// Within this time an agent notices that a supervisor is gone.
+const LOSS_NOTICED: Duration = Duration::from_secs(10);
 
 /// Recover after permanent loss of quorum, or roll back to an earlier state. Shows the data loss first and asks for confirmation.
 ///
@@ -98,10 +103,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let clients = args.target.clients()?;
     let Some(client) = clients.first() else { return Ok(ExitCode::SUCCESS) };
     let status = &federation(client, args.federation.as_deref()).await?;
-    let report = client.view(&status.namespace, &status.name).await?;
-    let report = report.ok_or_else(|| {
-        Failure::message(Exit::Bug, "the federation has just been removed from the agent: try again")
-    })?;
+    let report = settled_report(client, status, args.when.flags().is_empty()).await?;
     let (restore, description, mut value) = if args.when.flags().is_empty() {
         let unfinished =
             |restore: &&RestoreSpec| status.cluster_id.is_none() || restore.confirm.epoch > status.epoch;
@@ -159,6 +161,29 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Table => done.text(),
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// The report of the agent. With `after_loss` it waits a moment while a majority seems to have its data: the quorum is
+/// missed before the volumes are.
+async fn settled_report(
+    client: &Client,
+    status: &Status,
+    after_loss: bool,
+) -> Result<FederationReport, Failure> {
+    let clock = Clock::start();
+    loop {
+        let report = client.view(&status.namespace, &status.name).await?.ok_or_else(|| {
+            Failure::message(Exit::Bug, "the federation has just been removed from the agent: try again")
+        })?;
+        let sites = report.view.iter().flat_map(|view| &view.sites);
+        let sites: Vec<_> = sites.filter_map(|site| site.observation.as_deref()).collect();
+        let is_open = !report.status.holds(ConditionType::Quorate)
+            && surviving_majority(&report.status, &sites).is_some();
+        if !(after_loss && is_open) || clock.elapsed() > LOSS_NOTICED {
+            return Ok(report);
+        }
+        tokio::time::sleep(LOSS_NOTICED / 20).await;
+    }
 }
 
 /// The backups that may be restored: those of the record's uid, of the chosen one, or else of this name.

@@ -2,8 +2,8 @@
 
 use crate::backup::{Copies, Earlier};
 use crate::condition::{ConditionStatus, ConditionType, Status, names};
-use crate::federation::member::IncarnationState;
-use crate::federation::observed::SiteObservation;
+use crate::federation::member::{IncarnationState, Process};
+use crate::federation::observed::{LocalMember, SiteObservation};
 use crate::federation::spec::RestoreMode;
 use crate::federation::view::SiteView;
 use crate::id::{Confirmed, Revision, SiteName};
@@ -31,13 +31,18 @@ pub struct Loss {
     pub saved: Option<(Revision, u64)>,
 }
 
-/// Rule I28.
+/// How many voters have their data by the word of their supervisors, if they are a majority (rule I28). The volume of a
+/// pod that is gone may be gone too, so that is left to the agents.
+pub fn surviving_majority(status: &Status, sites: &[&SiteObservation]) -> Option<usize> {
+    let members = sites.iter().filter(|site| answers(status, &site.site)).flat_map(|site| &site.members);
+    let is_there =
+        |m: &&LocalMember| matches!(m.process, Process::Running | Process::Starting | Process::Exited);
+    let whole = members.filter(is_there).filter(|m| m.state == IncarnationState::Voter).count();
+    (whole >= status.possible_quorum()).then_some(whole)
+}
+
 fn no_start_would_do(status: &Status, sites: &[&SiteObservation], name: &str) -> Result<(), Refusal> {
-    let whole: usize =
-        sites.iter().filter(|site| answers(status, &site.site)).map(|site| super::survivors(site)).sum();
-    if whole < status.possible_quorum() {
-        return Ok(());
-    }
+    let Some(whole) = surviving_majority(status, sites) else { return Ok(()) };
     let text =
         format!("not recovered (rule I28): {whole} voters of {name} have their data, which is a majority");
     let hint = "start or restart these members and repair the links between them, which loses no data; `quorate status` names the cause";
