@@ -1110,6 +1110,12 @@ spec:
                     - message: is not valid; see `quorate validate`
                       messageExpression: "'\"' + self + '\" is not <uid>/<epoch> as `quorate plan` prints it'"
                       rule: self.matches('^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}/[0-9]{1,19}$')
+                  earlierUsers:
+                    description: |-
+                      With `revision`: users and roles go back too, so that deleted users and replaced passwords are valid again.
+                      Absent: they stay as they are.
+                    nullable: true
+                    type: boolean
                   lostSites:
                     description: |-
                       Clusters that are permanently lost, or that are unreachable and serve no clients. They do not vote on the
@@ -1525,6 +1531,12 @@ spec:
                 description: Set while the members here are stopped for a hibernation.
                 nullable: true
                 properties:
+                  needsKey:
+                    description: >-
+                      The public key of that backup, if no site has its private key. The volumes do
+                      not need it.
+                    nullable: true
+                    type: string
                   revision:
                     description: The revision of that backup.
                     format: int64
@@ -1869,6 +1881,38 @@ spec:
                   type: object
                 type: array
                 x-kubernetes-list-type: atomic
+              restore:
+                description: >-
+                  The recovery or rollback that is requested or under way, or whose lines are
+                  still in the spec.
+                nullable: true
+                properties:
+                  epoch:
+                    description: The epoch that it begins.
+                    format: int64
+                    minimum: 0.0
+                    type: integer
+                  message:
+                    description: What has happened, and the ways on.
+                    type: string
+                  missingAt:
+                    description: The sites that need its lines, and are not known to have them.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  phase:
+                    description: |-
+                      Requested, Staging, Staged, MembersStopped, Seeding, Growing or Finished. Interrupted: members were stopped, and
+                      `spec.restore` is gone. Missed: the other sites have restored without this one.
+                    type: string
+                  revision:
+                    description: The revision of a rollback.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
               sites:
                 description: The sites as seen from this cluster.
                 items:

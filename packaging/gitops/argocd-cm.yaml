@@ -1,4 +1,4 @@
-# The health of quorate's objects for Argo CD: a patch for its ConfigMap argocd-cm (docs/how-to/gitops.md).
+# The health of quorate's objects for Argo CD: a patch for its ConfigMap argocd-cm (docs/operate/gitops.md).
 data:
   resource.customizations.health.quorate.dev_FederatedEtcd: |
     if obj.status == nil or obj.status.observedGeneration ~= obj.metadata.generation then

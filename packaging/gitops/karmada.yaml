@@ -1,4 +1,4 @@
-# Lets Karmada judge a FederatedEtcd in each member cluster, and show its conditions (docs/how-to/gitops.md).
+# Lets Karmada judge a FederatedEtcd in each member cluster, and show its conditions (docs/operate/gitops.md).
 apiVersion: config.karmada.io/v1alpha1
 kind: ResourceInterpreterCustomization
 metadata:

@@ -6,6 +6,7 @@
 //! read from `signed/`.
 
 pub mod checks;
+pub mod clients;
 pub mod facts;
 pub mod plan;
 pub mod settings;

@@ -354,7 +354,7 @@ impl LocalBackups {
         self.room(if full { before.unwrap_or(database) } else { 0 }, self.size_limit() / 20 * 19).await
     }
 
-    /// Checks that so many more bytes fit (docs/design/backup.md): a backup must never fill a disk that others need.
+    /// Checks that so many more bytes fit (docs/internals/backup.md): a backup must never fill a disk that others need.
     pub(crate) async fn room(&self, bytes: u64, usable: u64) -> Result<(), Fault> {
         let (needed, most, place) =
             (self.sets()?.size().saturating_add(bytes), self.size_limit(), self.0.folder.display());

@@ -12,6 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use quorate_core::condition::{Condition, ConditionStatus, ConditionType, MemberStatus, Status};
+use quorate_core::convergence;
 use quorate_core::id::FederationKey;
 use quorate_core::reason::Code;
 
@@ -127,7 +128,10 @@ pub struct Metrics {
     gauges: Vec<Family<Named, Gauge>>,
     alarms: Family<Alarm, Gauge>,
     degraded: Family<Warning, Gauge>,
+    unresolved: Family<Warning, Gauge>,
     leader_changes: Family<Named, Counter>,
+    /// The series of `unresolved`.
+    reasons: Mutex<HashMap<Named, Vec<Code>>>,
     /// The leader that was seen last.
     leaders: Mutex<HashMap<Named, String>>,
     peer_age: Family<Peer, Gauge<f64, AtomicU64>>,
@@ -165,6 +169,11 @@ impl Default for Metrics {
             add!("alarm", "Whether an alarm of etcd, NOSPACE or CORRUPT, is active", Family::default());
         let degraded =
             add!("degraded", "1 for the reason of each present warning of a federation", Family::default());
+        let unresolved = add!(
+            "unresolved",
+            "1 for each reason of a federation that needs a person if it lasts",
+            Family::default()
+        );
         let leader_changes =
             add!("leader_changes", "Changes of the raft leader, as seen here", Family::default());
         let restarts = add!("supervisor_restarts", "Restarts of supervisors", Counter::default());
@@ -202,7 +211,9 @@ impl Default for Metrics {
             gauges: gauges.into(),
             alarms,
             degraded,
+            unresolved,
             leader_changes,
+            reasons: Mutex::default(),
             leaders: Mutex::default(),
             peer_age,
             peer_rtt,
@@ -270,6 +281,7 @@ impl Metrics {
                 .get_or_create(&Alarm { federation: named.federation.clone(), alarm })
                 .set(active.into());
         }
+        self.note_unresolved(&named, convergence::unresolved(status).collect());
         self.warn(&named, |reason| status.warnings.iter().any(|warning| warning.reason == reason));
         let changed = status.leader.as_ref().is_some_and(|now| {
             self.leaders.lock().insert(named.clone(), now.clone()).is_some_and(|before| before != *now)
@@ -287,8 +299,21 @@ impl Metrics {
             self.alarms.remove(&Alarm { federation: named.federation.clone(), alarm });
         }
         self.warn(&named, |_| false);
+        self.note_unresolved(&named, Vec::new());
         self.leader_changes.remove(&named);
         self.leaders.lock().remove(&named);
+    }
+
+    fn note_unresolved(&self, named: &Named, now: Vec<Code>) {
+        let labels = |code: &Code| Warning { federation: named.federation.clone(), reason: code.name() };
+        let mut known = self.reasons.lock();
+        for code in known.remove(named).iter().flatten().filter(|code| !now.contains(code)) {
+            self.unresolved.remove(&labels(code));
+        }
+        for code in &now {
+            self.unresolved.get_or_create(&labels(code)).set(1);
+        }
+        known.extend((!now.is_empty()).then(|| (named.clone(), now)));
     }
 
     /// Only present warnings have a series: a thousand federations would have eight thousand.
@@ -366,5 +391,42 @@ mod tests {
             r#"alarm{federation="/",alarm="CORRUPT""#,
         ];
         assert_eq!(names.map(|name| value(&metrics, &format!("quorate_{name}"))), ["2", "7", "2", "1", "0"]);
+    }
+}
+
+#[test]
+fn every_condition_that_needs_a_person_has_an_alert() {
+    use ConditionType as T;
+    let rule = |kind| match kind {
+        T::Quorate => Some("quorate_margin < 0"),
+        T::Ready | T::AllMembersReady | T::QuorumAtRisk | T::DataLost => {
+            Some("quorate_voters_alive < quorate_voters")
+        }
+        T::PeersReachable => Some("quorate_peer_age_seconds >"),
+        T::AllMembersUpdated | T::TrustReady => Some("quorate_restarts_due > 0"),
+        T::BackupReady => Some("quorate_backup_ready == 0"),
+        T::Degraded => Some("quorate_degraded == 1"),
+        T::EpochConflict => Some(r#"quorate_unresolved{reason="EpochConflict"}"#),
+        T::DivergentData => Some(r#"quorate_unresolved{reason="DivergentData"}"#),
+        T::Stalled | T::SpecAgreed | T::Frozen | T::Restoring => Some("quorate_unresolved{reason!~"),
+        // These describe work, or a property of the layout.
+        T::Progressing | T::Reconciling | T::SlowFailover => None,
+    };
+    let (rules, metrics) = (include_str!("../../charts/quorate/files/alerts.yaml"), Metrics::default());
+    let kinds = "Ready Quorate SpecAgreed PeersReachable TrustReady AllMembersReady AllMembersUpdated BackupReady QuorumAtRisk \
+        DataLost Frozen DivergentData EpochConflict Restoring Stalled Degraded";
+    let kinds = kinds.split(' ').map(|name| serde_json::from_value::<T>(name.into()).unwrap());
+    assert_eq!(kinds.filter(|kind| !rules.contains(rule(*kind).unwrap())).collect::<Vec<_>>(), []);
+    let conflict = Condition::new(T::EpochConflict, ConditionStatus::True, "", String::new());
+    let named = Named { federation: "etcd/main".to_owned() };
+    for (conditions, is_there) in [(vec![conflict], true), (Vec::new(), false)] {
+        let status = Status { conditions, ..Status::default() };
+        metrics.note_unresolved(&named, convergence::unresolved(&status).collect());
+        assert_eq!(
+            metrics
+                .render()
+                .contains(r#"quorate_unresolved{federation="etcd/main",reason="EpochConflict"} 1"#),
+            is_there
+        );
     }
 }

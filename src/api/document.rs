@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The largest document; gRPC refuses larger messages anyway (docs/design/networking.md).
+/// The largest document; gRPC refuses larger messages anyway (docs/internals/networking.md).
 pub const LIMIT: usize = 4 * 1024 * 1024;
 
 /// The formats that this version supports. New fields keep the number; a change of meaning requires the next one.

@@ -1,4 +1,4 @@
-//! Where the members of other sites are dialled (docs/design/networking.md). Agents and supervisors use the same routes.
+//! Where the members of other sites are dialled (docs/internals/networking.md). Agents and supervisors use the same routes.
 
 use std::net::IpAddr;
 

@@ -8,34 +8,73 @@ use std::path::Path;
 use quorate_snapshot::bolt::Meta;
 use quorate_snapshot::chain::{Built, Chain};
 use quorate_snapshot::compact::Compacted;
+use quorate_snapshot::outline::Accounts;
 use quorate_snapshot::restore::{Refused, advance};
 use quorate_snapshot::segment::{FullWriter, Header, Kind};
-use quorate_snapshot::{Error, seal};
+use quorate_snapshot::{Error, inspect, seal};
 
 /// Writes the data up to the revision `until`, or all, for etcd's own tools.
 pub fn export(chain: &Chain, path: &Path, until: Option<u64>) -> Result<Built, Refused> {
-    advanced(chain, path, until, 0)
+    if is_compressed(path) {
+        return Ok(seed(chain, path, until, &Seed::default())?.built);
+    }
+    write_atomically(path, |file| {
+        // Appends the checksum that etcd's tools verify.
+        let built = chain.whole(file, until).map_err(Refused::into(path))?.built;
+        seal::append(file).map_err(Refused::folder(path))?;
+        Ok(built)
+    })
 }
 
-/// The same for a `.qseg` that counts as being at least at the revision `floor`.
-pub fn advanced(chain: &Chain, path: &Path, until: Option<u64>, floor: u64) -> Result<Built, Refused> {
+/// How the data for a new etcd differ from their backup.
+#[derive(Debug, Clone, Default)]
+pub struct Seed {
+    /// They count as being at least at this revision.
+    pub floor: u64,
+    /// They get these users and roles.
+    pub accounts: Option<Accounts>,
+    /// If they would nearly fill this quota, they lose their history and their free pages.
+    pub quota: Option<u64>,
+}
+
+/// The data for a new etcd.
+#[derive(Debug, Clone)]
+pub struct Seeded {
+    /// How they were built.
+    pub built: Built,
+    /// The size of their database in bytes.
+    pub size: u64,
+    /// Its storage version.
+    pub storage_version: Option<String>,
+}
+
+/// Writes the data for a new etcd as a `.qseg`.
+pub fn seed(chain: &Chain, path: &Path, until: Option<u64>, seed: &Seed) -> Result<Seeded, Refused> {
+    let folder = std::env::temp_dir();
+    let temporary = || tempfile::tempfile().map_err(Refused::folder(&folder));
+    let length = |file: &File| file.metadata().map(|found| found.len()).map_err(Refused::folder(&folder));
     write_atomically(path, |file| {
-        if !is_compressed(path) {
-            // Appends the checksum that etcd's tools verify.
-            let built = chain.whole(file, until).map_err(Refused::into(path))?.built;
-            seal::append(file).map_err(Refused::folder(path))?;
-            return Ok(built);
-        }
-        let folder = std::env::temp_dir();
-        let bare = tempfile::tempfile().map_err(Refused::folder(&folder))?;
+        let mut bare = temporary()?;
         let built = chain.whole(&bare, until).map_err(Refused::into(&folder))?.built;
-        if floor > built.revision {
-            advance(&bare, floor).map_err(Refused::into(&folder))?;
+        if seed.quota.is_some_and(|quota| length(&bare).is_ok_and(|size| size > quota / 5 * 4)) {
+            let slim = temporary()?;
+            let mut out = BufWriter::with_capacity(1 << 20, &slim);
+            let compacted = Compacted::of(&bare, (built.revision, None), Some(built.revision));
+            compacted.and_then(|compacted| compacted.write(&mut out)).map_err(Refused::into(&folder))?;
+            out.flush().map_err(Refused::folder(&folder))?;
+            drop(out);
+            bare = slim;
+        }
+        if let Some(accounts) = &seed.accounts {
+            accounts.write(&bare).map_err(Refused::into(&folder))?;
+        }
+        if seed.floor > built.revision {
+            advance(&bare, seed.floor).map_err(Refused::into(&folder))?;
         }
         let mut head = [0; 4_096];
         bare.read_exact_at(&mut head, 0).map_err(Error::from)?;
         compressed(file, Meta::page_size_of(&head))?.database(&bare).map_err(Refused::into(path))?;
-        Ok(built)
+        Ok(Seeded { built, size: length(&bare)?, storage_version: inspect::stored(&bare)?.storage_version })
     })
 }
 

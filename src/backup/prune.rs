@@ -19,7 +19,7 @@ use crate::remote::{self, Meter};
 use crate::scratch::Scratch;
 use crate::store::Store;
 
-/// The number of manifest entries between two checkpoints (docs/design/backup.md).
+/// The number of manifest entries between two checkpoints (docs/internals/backup.md).
 const ENTRIES: u64 = 256;
 /// How often expired files are selected again, because a backup was added to the manifest meanwhile.
 const TRIES: u32 = 3;

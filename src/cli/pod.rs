@@ -191,8 +191,14 @@ impl Pod {
         }
         let text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         let message = format!("kubectl cannot {} in {self}: {text}", args.first().unwrap_or(&"run"));
-        Err(Failure::message(Exit::Unreachable, message)
-            .hint("`kubectl config get-contexts` lists contexts; --agents names the namespace and release of the agents"))
+        let absent = ["(NotFound)", "could not find the requested resource", "no matches for kind"];
+        let hint = if absent.iter().any(|words| text.contains(words)) {
+            "if quorate is not installed there, run `kubectl quorate mesh install`, and add --replace SITE if that cluster \
+             replaces a lost one; --agents names another namespace and release"
+        } else {
+            "`kubectl config get-contexts` lists contexts; --agents names the namespace and release of the agents"
+        };
+        Err(Failure::message(Exit::Unreachable, message).hint(hint))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The decisions about automatic backups (docs/design/backup.md). The agent and the simulator drive the same code.
+//! The decisions about automatic backups (docs/internals/backup.md). The agent and the simulator drive the same code.
 //!
 //! The controller assigns a [`BackupJob`] to the local site. [`BackupState`] holds what the site knows of its files, and
 //! decides what is backed up next. [`history`] decides whether an etcd may continue a backup set (rule I19), and
@@ -18,7 +18,9 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 
-pub use crate::federation::copies::{Copies, Earlier, MissingKey, Staged, StagedData, Survey, Wanted, Work};
+pub use crate::federation::copies::{
+    Copies, Earlier, MissingKey, Needs, Staged, StagedData, Survey, Wanted, Work,
+};
 pub use crate::federation::status::Moving;
 pub use job::{Assignment, BackupJob, Leader, Role, Run, SITES, needs_standbys};
 pub use saver::{Now, Outcome, Plan, Reading, Round};
@@ -26,6 +28,6 @@ pub use schedule::Schedule;
 pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets, fingerprint};
 pub use state::BackupState;
 pub use status::{
-    ON_ITS_WAY, age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports, restores,
-    status, wanted,
+    ON_ITS_WAY, age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports,
+    restorable, restores, status, wanted,
 };

@@ -1,4 +1,4 @@
-//! The one-vote-per-site agreement that lets exactly one seed start a new etcd (docs/design/agreement.md, rule I7).
+//! The one-vote-per-site agreement that lets exactly one seed start a new etcd (docs/internals/agreement.md, rule I7).
 //!
 //! Level-triggered: each agent compares its own record with the reports of the others and takes the one step that is
 //! missing. Votes are durable and final, so a vote that is received through gossip is as good as the reply itself.

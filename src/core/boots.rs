@@ -1,4 +1,4 @@
-//! Which of several running agents with the certificate of one site is accepted (docs/design/networking.md). Pure.
+//! Which of several running agents with the certificate of one site is accepted (docs/internals/networking.md). Pure.
 
 use std::net::IpAddr;
 

@@ -8,7 +8,7 @@ use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::LocalMember;
 pub use crate::federation::status::{
     ArithmeticStatus, BackupStatus, HibernatedStatus, LeadershipStatus, MaintenanceStatus, MemberStatus,
-    PlanLine, SiteStatus, TimingStatus, Warning, WorkStatus,
+    PlanLine, RestorePhase, RestoreStatus, SiteStatus, TimingStatus, Warning, WorkStatus,
 };
 use crate::federation::view::{Desired, Liveness, SiteView, View};
 use crate::federation::witness;
@@ -42,6 +42,8 @@ pub enum ConditionType {
     DivergentData,
     EpochConflict,
     SlowFailover,
+    /// Only while `status.restore` is set.
+    Restoring,
     /// This one and the next two are only in objects of Kubernetes ([`crate::convergence`], [`crate::warning`]).
     Reconciling,
     Stalled,
@@ -67,6 +69,7 @@ impl ConditionType {
             | Self::DivergentData
             | Self::EpochConflict
             | Self::SlowFailover
+            | Self::Restoring
             | Self::Reconciling
             | Self::Stalled
             | Self::Degraded => ConditionStatus::False,
@@ -187,6 +190,9 @@ pub struct Status {
     /// Set while the members here are stopped for a hibernation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hibernated: Option<HibernatedStatus>,
+    /// The recovery or rollback that is requested or under way, or whose lines are still in the spec.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Box<RestoreStatus>>,
     /// etcd's active alarms: `NOSPACE`, `CORRUPT`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
@@ -259,7 +265,11 @@ fn from_reason(kind: ConditionType, status: bool, reason: &Reason) -> Condition 
 /// The endpoints for clients. Learners accept no writes and are left out. A member that is slow or will be removed comes last, so that
 /// clients use others while it still serves. `reported` are the client URLs as a member lists them.
 pub fn endpoints(view: &View, desired: &Desired, reported: &[(MemberId, String)]) -> Vec<String> {
-    let voter = |id: MemberId| view.member(id).is_some_and(|m| !m.learner);
+    // The credentials that quorate issues do not work at external members.
+    let has_own = view
+        .voters()
+        .any(|m| !m.external() && m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)));
+    let voter = |id: MemberId| view.member(id).is_some_and(|m| !(m.learner || has_own && m.external()));
     let leaves = |id: MemberId| view.slow.contains(&id) || safety::leaving(view, desired).any(|m| m.id == id);
     let mut all: Vec<(bool, &String)> =
         reported.iter().filter(|(id, _)| voter(*id)).map(|(id, url)| (leaves(*id), url)).collect();

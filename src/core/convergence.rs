@@ -1,5 +1,5 @@
 //! Whether a federation has reached the spec of the local `FederatedEtcd`, and whether that needs an operator: the
-//! conditions `Reconciling` and `Stalled` of kstatus (docs/how-to/gitops.md). Pure.
+//! conditions `Reconciling` and `Stalled` of kstatus (docs/operate/gitops.md). Pure.
 
 use crate::condition::{Condition, ConditionStatus, ConditionType, Status};
 use crate::controller::Published;
@@ -159,6 +159,23 @@ fn unfinished(Published { status, view, desired, .. }: &Published, spec: &Spec) 
         .map(|moving| Convergence::underway(moving.to_string()))
 }
 
+/// The conditions and the reason of a status that call for a person, if they last.
+pub fn unresolved(status: &Status) -> impl Iterator<Item = Code> {
+    let conditions = [
+        (ConditionType::EpochConflict, Code::EpochConflict),
+        (ConditionType::DivergentData, Code::DivergentData),
+    ];
+    let reason = status.reason.as_ref().map(|reason| reason.code).filter(|code| can_stall(*code));
+    conditions.into_iter().filter(|(kind, _)| status.holds(*kind)).map(|(_, code)| code).chain(reason)
+}
+
+/// Whether a reason can make a federation count as stalled.
+pub const fn can_stall(code: Code) -> bool {
+    needs_operator(code)
+        || is_fault(code)
+        || matches!(code, Code::SpecDrift | Code::SpecMismatch | Code::RestoreRequested)
+}
+
 /// Whether neither time nor the same spec at further sites ends a refusal.
 const fn needs_operator(code: Code) -> bool {
     upgrade::lasts(code)
@@ -170,10 +187,12 @@ const fn needs_operator(code: Code) -> bool {
                 | Code::VolumesWithoutRecord
                 | Code::BackupsExist
                 | Code::BackupNewer
+                | Code::RestoreTooLarge
                 | Code::RestoreUsed
                 | Code::RestoreOther
                 | Code::RestoreOutdated
                 | Code::RestoreUnfinished
+                | Code::RestoreInterrupted
                 | Code::SurvivorLeftOut
                 | Code::StillQuorate
                 | Code::EpochConflict
@@ -221,6 +240,8 @@ const fn is_fault(code: Code) -> bool {
             | Code::NameTaken
             | Code::StoreUnreadable
             | Code::SourceUnusable
+            | Code::NoRoomToRestore
+            | Code::RestoreMissed
             | Code::MembersSurvive
             | Code::BackupMissing
             | Code::NothingSurvives

@@ -1,4 +1,4 @@
-//! When a federation is deleted, and when a missing file is only a missing file (docs/design/agreement.md). Pure.
+//! When a federation is deleted, and when a missing file is only a missing file (docs/internals/agreement.md). Pure.
 //!
 //! A `FederatedEtcd` that is missing at one site is drift: nothing stops. Once every site reports that it was deleted,
 //! the members are stopped; data and records stay, and a `FederatedEtcd` of the same name resumes them.

@@ -419,7 +419,10 @@ fn conditions(status: &Status) -> Vec<Finding> {
             T::BackupReady if reason == Code::BackupNotCopied.name() && !message.ends_with(crate::backup::ON_ITS_WAY) => {
                 (ConditionStatus::False, Severity::Warning)
             }
-            T::BackupReady
+            T::Restoring if matches!(reason.as_str(), "Requested" | "Interrupted" | "Missed") => {
+                return Some(finding(Severity::Warning, "federation", &place, &format!("restore: {message}"), "quorate status"));
+            }
+            T::BackupReady | T::Restoring
             // Checked in more detail below.
             | T::SpecAgreed | T::PeersReachable | T::AllMembersUpdated
             // Derived from the others.

@@ -1,4 +1,4 @@
-//! Whether an etcd admits only its own applications (rule I22, docs/design/isolation.md). Pure.
+//! Whether an etcd admits only its own applications (rule I22, docs/internals/isolation.md). Pure.
 //!
 //! Each certificate of a federation carries its *scope*, and members trust the roots of the sites only with a name
 //! constraint to that scope. Certificates of older agents have none, and pass every such constraint until they expire.

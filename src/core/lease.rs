@@ -1,7 +1,7 @@
 //! Which of an agent's replicas is active: a claim that its holder renews, in a Lease of the local Kubernetes cluster.
 //!
 //! The Lease only keeps replicas from interfering with each other. What must never happen twice is protected by the
-//! record's own precondition (docs/design/agreement.md), so two replicas that both consider themselves active cost
+//! record's own precondition (docs/internals/agreement.md), so two replicas that both consider themselves active cost
 //! time, never data. Therefore a holder that cannot reach its API server continues: nothing new can be promised without
 //! that server, and running members need their agent.
 

@@ -108,6 +108,9 @@ pub fn next(l: Local<'_>) -> Option<LocalAction> {
         if report.is_none() {
             return Some(LocalAction::Supervise(slot.clone()));
         }
+        if let Some(id) = report.and_then(|report| outlived(l.record, report)) {
+            return Some(LocalAction::Archive(id, "lost"));
+        }
         match current(l.record, slot) {
             None => return Some(LocalAction::Plan(slot.clone())),
             Some(incarnation) => {
@@ -195,6 +198,15 @@ fn observe(l: Local<'_>, i: &Incarnation) -> Option<LocalAction> {
                 .then_some(LocalAction::Mark(i.id, IncarnationState::Voter))
         }
     }
+}
+
+/// A refused directory from before a restore, which the record does not know because the site was installed again. It
+/// would block its slot forever.
+fn outlived(record: &Record, report: &MemberReport) -> Option<IncarnationId> {
+    let there =
+        report.incarnation.as_ref().filter(|there| record.incarnations.iter().all(|i| i.id != there.id))?;
+    (there.epoch < record.seeded?.epoch && matches!(report.process, Process::Quarantined(_)))
+        .then_some(there.id)
 }
 
 /// Whether a lost incarnation would resume with its own directory.

@@ -82,7 +82,11 @@ pub fn plan(key: &FederationKey, view: &View, desired: &Desired) -> Vec<PlanLine
             Cause::Options => "with the settings of the spec".to_owned(),
             Cause::Defragmentation => "to defragment it".to_owned(),
         };
+        let lacks_spare =
+            arithmetic(view).margin() == 0 && view.voters().any(|other| !other.liveness.alive());
+        let held = lacks_spare && m.liveness.alive() && !restart::may_pause_writes(view, desired, m);
         let remarks = [
+            (held, "not before a missing voter is back or replaced"),
             (view.leader == Some(m.id) && view.voters().count() > 1, "leadership is moved away first"),
             (view.voters().count() == 1, "writes pause until it is back"),
             (last == Some(restart), "point of no return: afterwards only a downgrade can undo the upgrade"),

@@ -62,7 +62,7 @@ macro_rules! codes {
 
 codes! {
     /// Another membership intent is pending. It is resolved before anything else is planned.
-    IntentUnresolved, Some(Rule::I1), "intent {have} is still pending at site {site}",
+    IntentUnresolved, Some(Rule::I1), "membership change {have} is still pending at site {site}",
         "wait; if the named site is permanently lost, list its members' ids in spec.clusters[].lostMembers";
     /// A learner is already being added; etcd and quorate allow one at a time.
     LearnerPresent, Some(Rule::I1), "learner {member} at site {site} is not a voter yet",
@@ -75,7 +75,7 @@ codes! {
         "repair or replace the missing voter first";
     /// The member is unreachable, which does not prove that it is lost.
     LostMemberUnconfirmed, Some(Rule::I3), "member {member} at site {site} is unreachable; only its own agent or the operator can declare it lost",
-        "bring the site back, or list the member id in spec.clusters[].lostMembers of every cluster";
+        "bring the site back, or install it again under its name; otherwise list the member id in spec.clusters[].lostMembers, and apply that file at every site";
     /// A single voter has no fault tolerance, so scaling down to one needs a flag.
     SingleVoterNotAllowed, Some(Rule::I3), "the spec does not allow scaling down from {have} voters to one",
         "set spec.allowSingleVoter: true if this is intended";
@@ -86,17 +86,17 @@ codes! {
     DataLost, Some(Rule::I5), "the data directory of member {member} at site {site} is missing, damaged or not its own",
         "none needed while etcd has a quorum: the member is replaced; without one, mount the right volume and the member resumes, or run quorate recover";
     /// Only the agent knows how recent the data directory has to be; without its high-water mark etcd is not started.
-    HighWaterMissing, Some(Rule::I5), "member at site {site} waits: no high-water mark from outside its volume",
+    HighWaterMissing, Some(Rule::I5), "member at site {site} waits for its agent, which has to confirm that its data directory is not outdated",
         "start the agent of that site";
     /// A member waits for a grant of its agent.
-    AwaitingGrant, Some(Rule::I5), "member at site {site} has an empty data directory and waits for a grant",
-        "nothing, or start the agents of the other sites";
+    AwaitingGrant, Some(Rule::I5), "member at site {site} has an empty data directory and waits for its agent's permission to start",
+        "wait; if it lasts, start the agents of the other sites";
     /// A peer URL was freed less than 1.1 seconds ago; etcd derives ids from whole seconds.
     UrlTooFresh, Some(Rule::I6), "the peer URL was freed {have} ms ago, {need} ms are needed before it is used again",
         "wait";
     /// The member id was removed and is never used again.
     IdRemoved, Some(Rule::I6), "member id {member} was removed and cannot be used again",
-        "none needed: the slot gets a new incarnation";
+        "none needed: a member with a new id takes its place";
     /// A declared site that must vote has not answered.
     WaitingForClusters, Some(Rule::I7), "waiting for site {site}: every declared site must agree before etcd is bootstrapped",
         "start its agent, apply the same FederatedEtcd there, or name it in spec.bootstrap.skipClusters";
@@ -107,14 +107,14 @@ codes! {
     MeasuringDistance, None, "the round-trip time between site {site} and another site is not measured yet",
         "wait: the bootstrap continues after ten seconds at the latest";
     /// Many etcd clusters were requested at once. They are bootstrapped a few at a time.
-    BirthsUnderway, None, "{have} other clusters are bootstrapping at this site (limit {need})",
+    BirthsUnderway, None, "{have} other etcds are bootstrapping at this site (limit {need})",
         "none needed: it starts automatically";
     /// A site is bound to another federation uid or voted for something else.
-    BallotConflict, Some(Rule::I7), "site {site} is bound to another federation or voted for another ballot",
-        "see runbooks/ballot-conflict; nothing was started";
+    BallotConflict, Some(Rule::I7), "site {site} belongs to another etcd of this name, or has voted for another bootstrap",
+        "nothing was started; apply the file of the earlier etcd everywhere to keep it, or discard it at that site as docs/runbooks/ballot-conflict.md says";
     /// The site has data or records of an earlier etcd and cannot vote for a new one.
     VoteRefused, Some(Rule::I7), "site {site} holds data or a record of an earlier etcd and does not vote for a new one",
-        "resume the old federation, or move its folder away as runbooks/ballot-conflict says: members are stopped first";
+        "apply the file of the earlier etcd everywhere to keep it, or discard it at that site as docs/runbooks/ballot-conflict.md says";
     /// A site that the local FederatedEtcd does not name already has a federation of this name, running or stopped. No
     /// second one is bootstrapped: this site waits until it is added to the existing one.
     NameTaken, Some(Rule::I7), "site {site} already has a federation of this name; no second one is bootstrapped",
@@ -122,9 +122,9 @@ codes! {
     /// There are member volumes of an earlier etcd, and no site has a record of it. Only the operator can decide whether
     /// they are still needed.
     VolumesWithoutRecord, Some(Rule::I7), "site {site} has member volumes of an earlier etcd of this name and no record of it; no new etcd is bootstrapped over them",
-        "to resume it, put record.json back into the federation's state folder and restart the agent; to restore a backup or to start with an empty etcd, first move the member volumes away and keep them";
+        "to resume it, put its record back (record.json in its state folder, or the Secret <name>-quorate-record) and restart the agent; to restore a backup or to start with an empty etcd, first move the member volumes away and keep them";
     /// This agent's member is not the raft leader, so another agent executes.
-    NotExecutor, Some(Rule::I8), "site {site} executes: member {member} is raft leader",
+    NotExecutor, Some(Rule::I8), "site {site} makes the membership changes, because its member {member} is raft leader",
         "none needed";
     /// The agent beside the raft leader does not answer. etcd accepts writes, but its members cannot be changed.
     ExecutorUnavailable, Some(Rule::I8), "the agent beside raft leader {member} at site {site} does not answer",
@@ -140,10 +140,10 @@ codes! {
         "none needed if it is rare; else look for a slow link between the sites, a slow disk or an agent that is short of CPU";
     /// The durable record of a site is missing or unreadable.
     NoRecord, Some(Rule::I8), "site {site} has no readable record",
-        "none needed if the agents of a majority of the voters answer it; quorate status at their sites says why one does not. Else see runbooks/no-record";
+        "none needed if the agents of a majority of the voters answer it; quorate status at their sites says why one does not. Else start those agents";
     /// The learner's agent does not report it as alive, or it is unreachable.
     LearnerNotAlive, Some(Rule::I9), "learner {member} at site {site} is not alive",
-        "read etcd.log and supervisor.log of that member, at its site in <stateDir>/federations/<namespace>.<name>/members/<member>/";
+        "read the log of that member: kubectl logs of its pod, or etcd.log and supervisor.log in <stateDir>/federations/<namespace>.<name>/members/<member>/";
     /// The learner lags behind the leader, or has not been close to it for long enough.
     LearnerLagging, Some(Rule::I9), "learner {member} at site {site}: lag {have} entries, at most {need} on three samples over 3 s",
         "wait; if the lag does not shrink, check bandwidth and disk";
@@ -170,16 +170,16 @@ codes! {
         "wait for the followers to catch up";
     /// etcd has no quorum: there is no linearizable read, and nothing is changed.
     QuorumLost, Some(Rule::I11), "{have} voters are alive, {need} are needed",
-        "bring members back, and check the disks and links of those that run; if they are permanently lost, see runbooks/quorum-lost";
+        "bring members back, and check the disks and links of those that run; if they are permanently lost, run quorate recover";
     /// The step would make the number of voters even, and the next step, which makes it odd again, is not possible yet.
     EvenStateUnprepared, Some(Rule::I12), "the step after this one is not prepared at site {site}",
         "start the agent of that site";
     /// A NOSPACE or CORRUPT alarm is active.
     AlarmActive, Some(Rule::I13), "etcd refuses writes: member {member} at site {site} has the alarm {place}",
-        "NOSPACE: delete keys or raise spec.etcd.quotaBytes, then run quorate space --reclaim; with CORRUPT, or while an operation is pending, see runbooks/alarm";
+        "NOSPACE: delete keys or raise spec.etcd.quotaBytes, then run quorate space --reclaim; CORRUPT: the member is replaced once all other voters are alive; docs/runbooks/alarm.md has the exceptions";
     /// Alive members run different minors, or a downgrade is enabled.
     MixedVersions, Some(Rule::I13), "members run different minors; {member} at site {site} differs",
-        "none needed while spec.version is being changed and all voters are alive; to replace a dead voter meanwhile, override I13 as quorate plan prints";
+        "none needed while spec.version is being changed and all voters are alive; to replace a dead voter meanwhile, add the spec.override that quorate plan prints";
     /// There were two or more unplanned leader changes in five minutes.
     LeaderUnstable, Some(Rule::I13), "{have} unplanned leader changes in five minutes",
         "check disk latency, CPU and round-trip times";
@@ -234,9 +234,9 @@ codes! {
     /// The data of a voter were not compared with those of the current leader yet.
     DataUnproven, Some(Rule::I15), "voter {member} at site {site}: data not yet compared with the leader's",
         "wait; the comparison takes a second or two once a change is due";
-    /// A promoted member still reports that it is a learner.
-    PromotionNotSettled, Some(Rule::I15), "member {member} at site {site} still reports that it is a learner",
-        "read etcd.log and supervisor.log of that member; see runbooks/promotion";
+    /// A voter is not ready, or still reports that it is a learner after its promotion.
+    PromotionNotSettled, Some(Rule::I15), "member {member} at site {site} is not ready, or still reports that it is a learner",
+        "read the log of that member, then delete its pod or end its etcd process, which loses no data";
     /// A learner's URL is never updated.
     UpdateOfLearner, Some(Rule::I16), "member {member} at site {site} is a learner; it is removed and added again instead",
         "none needed";
@@ -248,10 +248,10 @@ codes! {
         "bring it back; if it can never run again, list its id in spec.clusters[].lostMembers";
     /// No verified backup is recent enough.
     BackupTooOld, Some(Rule::I17), "no verified backup is younger than {need} s",
-        "wait: a backup is being made, and the condition BackupReady names what blocks it; or override I17 once";
+        "wait: a backup is being made, and the condition BackupReady names what blocks it; or go on without a backup, with the spec.override that quorate plan prints";
     /// This etcd has no automatic backups; rule I17 does not apply.
     NoBackup, Some(Rule::I17), "there are no automatic backups",
-        "for backups, remove spec.backup.localCopies: None; those of an adopted etcd start once its old members are removed, and until then use quorate snapshot follow";
+        "for backups, remove spec.backup.localCopies: None; those of an adopted etcd start with its first new voter";
     /// The last backup failed.
     BackupFailed, None, "the last backup failed at site {site}: {place}",
         "repair what the message names; the backup is retried, and earlier backups stay";
@@ -305,10 +305,25 @@ codes! {
         "wait; a Job that fails or does not start is replaced by a restore in the pod of the member";
     /// etcd does not start on data that a newer minor has written.
     BackupNewer, None, "not restored at site {site}: {place}",
-        "set spec.version to that minor in every cluster";
+        "set spec.version to that minor in every cluster; for a rollback choose a later state, or remove spec.restore and upgrade first";
+    /// The data of a restore would not fit into the quota, even without their history.
+    RestoreTooLarge, Some(Rule::I30), "not restored at site {site}: the data have {have} bytes, and the quota is {need}",
+        "raise spec.etcd.quotaBytes first, or choose a smaller state";
+    /// The volume of the first member has no room for the data of a restore beside the old ones.
+    NoRoomToRestore, Some(Rule::I30), "not restored at site {site}: the data need {have} bytes beside the old ones, and {need} are free",
+        "enlarge the volume of a member or free space on it, or choose a smaller state";
+    /// Some sites have the lines of a restore, and another one lacks them. Nothing is stopped before all have them.
+    RestoreRequested, Some(Rule::I7), "a restore is requested at {place}, and site {site} does not have the same spec.restore",
+        "to go on, run the same quorate recover there; to give up, remove spec.restore everywhere, and if members are already stopped, then run quorate recover without a time";
+    /// A member was stopped permanently for a restore, and the lines were removed before the sites voted.
+    RestoreInterrupted, Some(Rule::I7), "member {member} at site {site} was stopped permanently for a restore that the spec no longer requests; its data are kept",
+        "to go on, put spec.restore back; to keep the last state, run quorate recover, or with a quorum list that member in lostMembers";
+    /// The other sites have restored the federation without this one.
+    RestoreMissed, Some(Rule::I18), "site {site} has a restored etcd of epoch {have}, and this site is still in epoch {need}",
+        "apply the file of that site here, with its spec.restore; the local data then go to the archive";
     /// A restore is requested that confirms another federation.
     RestoreOther, Some(Rule::I7), "not restored: spec.restore.confirm names another federation than the one at site {site}",
-        "write what `quorate plan` prints";
+        "set spec.restore.confirm to what `quorate plan` prints";
     /// A restore has started, and the spec does not request it any more.
     RestoreUnfinished, Some(Rule::I7), "site {site} has voted for a restore; no empty etcd is bootstrapped instead",
         "put spec.restore back into the file in every cluster";
@@ -317,22 +332,22 @@ codes! {
         "run quorate recover again, or raise the epoch in spec.restore.confirm by one in every cluster";
     /// A lower number than one already seen.
     Stale, Some(Rule::I18), "site {site} has already seen number {have}, {need} was offered",
-        "none needed: the proposer reads the records again";
+        "none needed: the agent asks the other sites for their last step, and tries again";
     /// The proposal is for another federation uid or epoch.
     WrongEpoch, Some(Rule::I18), "site {site} is in epoch {have}, the message in {need}",
         "none needed: the site in the older epoch catches up";
     /// Two etcd clusters of one federation serve at the same time.
     EpochConflict, Some(Rule::I18), "site {site} serves another etcd of this federation, of epoch {have}; here it is epoch {need}",
-        "decide which side gives way, and write spec.restore with a higher epoch into the file there; its data go to the archive";
+        "choose the etcd to give up, and set spec.restore at its sites as docs/runbooks/quorum-lost.md says; its data stay in archive/ of its volumes";
     /// The same number was used for another step.
     IntentConflict, Some(Rule::I18), "site {site} holds another step under number {have}",
-        "none needed: the proposer resolves it";
+        "none needed: the agent finds out which step took effect, and goes on";
     /// A site does not offer a member slot that the spec asks for: its agent is unreachable, or the volume or address is not ready.
-    SlotNotReady, None, "site {site} does not offer its slot yet",
+    SlotNotReady, None, "site {site} is not ready for its new member yet",
         "start the agent of that site and check its status";
     /// HashKV differs between voters at one revision.
     DivergentData, None, "data of member {member} at site {site} differ from the others at one revision",
-        "a newly promoted member is removed; move the directory of any other one away as runbooks/divergent-data says";
+        "a newly promoted member is removed; for any other one, take its data away so that it is replaced, as docs/runbooks/divergent-data.md says";
     /// Some agents cannot reach each other although both reach a third one.
     NonTransitivePartition, None, "site {site} does not reach member {member} at site {place}, which another site reaches",
         "repair the link between these two sites; meanwhile leadership moves to a voter that reaches both";
@@ -346,7 +361,7 @@ codes! {
     RestartRunning, None, "planned restart of member {member} at site {site} in progress",
         "wait: members restart one at a time";
     /// A new executor does not know yet whether its predecessor has permitted a restart.
-    TokenUnsure, None, "the executor has led for {have} ms; only after {need} ms every restart that its predecessor permitted is over",
+    TokenUnsure, None, "the leader has changed {have} ms ago; a restart that was permitted before may last until {need} ms",
         "wait";
     /// With this voter stopped, one more failure would stop writes.
     NoSlack, None, "{have} voters are alive, a planned restart of member {member} at site {site} needs {need}; {place}",
@@ -374,7 +389,7 @@ codes! {
         "install the newest patch of that minor at every site";
     /// etcd 3.6 does not start on data that a client of the v2 API has written, as it may have before an adoption.
     V2Data, None, "member {member} at site {site} has data of the v2 API, with which 3.6 does not start: {place}",
-        "an entry of the log is gone after the next raft snapshot; keys are not in backups, so restoring a backup removes them";
+        "an entry of the log is gone after the next raft snapshot; to drop v2 keys, stop all writers and run quorate recover --epoch with the present epoch";
     /// etcd 3.5 reads its members from the v2 store, 3.6 from the database. Early patches of 3.5 let the two differ.
     MemberRowsDiffer, None, "the database of member {member} at site {site} has other members than etcd: {place}",
         "replace that member: delete its data, and it joins again with those of the leader";
@@ -425,7 +440,7 @@ codes! {
         "none needed if all sites trust each other: the member is restarted in turn; else run quorate mesh invite there";
     /// The voters have to read the CA roots of a new site, no voter can be spared, and an agent before 0.3 rules out a sponsor.
     RestartPausesWrites, Some(Rule::I3), "member {member} at site {site} has to be restarted before site {place} can join; that pauses writes for about {have} s",
-        "upgrade quorate at all sites, which needs no pause; or override I3 for this restart, as quorate plan prints";
+        "upgrade quorate at all sites, which needs no pause; or accept the pause, with the spec.override that quorate plan prints";
     /// The agent that answers at the address of a site has other CA roots than the trusted ones, as after a reinstallation.
     RootsDiffer, Some(Rule::I21), "the agent that answers as site {site} has other CA roots than those that are trusted here",
         "if the site was installed again, accept its new roots: quorate mesh connect --replace SITE, on machines mesh invite --replace SITE";
@@ -449,7 +464,7 @@ codes! {
         "use nearer sites, or give the controllers on this etcd longer leases";
     /// The site is no longer part of the federation.
     Retired, None, "site {site} was removed from the federation",
-        "rename the file there to FILE.deleted, or name the site in the file of every site again; its volumes stay until you remove them";
+        "delete the FederatedEtcd there (on machines rename its file to FILE.deleted), or name the site in the file of every site again; its volumes stay until you remove them";
     /// The FederatedEtcd was deleted in every cluster. Its members are stopped, data and records are kept.
     Deleted, None, "the FederatedEtcd is deleted in every cluster; the members at site {site} are stopped, their data are kept",
         "apply the same FederatedEtcd again to resume it; the volumes stay until you remove them";
@@ -458,7 +473,7 @@ codes! {
         "apply the same file in every cluster";
     /// No declared endpoint of the external etcd answers the agent that adopts it.
     AdoptUnreachable, None, "no endpoint in spec.adopt answers the agent of site {site}",
-        "check the endpoints, and the client certificate in the adopt folder of that site";
+        "check the endpoints, and the client certificate in <stateDir>/adopt of that site, on Kubernetes in the Secret <name>-quorate-adopt";
     /// An endpoint leads to another etcd cluster than the declared one, or this federation already runs another one.
     AdoptOtherCluster, None, "spec.adopt leads to another etcd cluster than the one that it names, at site {site}",
         "correct spec.adopt.endpoints or spec.adopt.clusterId; nothing was changed";
@@ -466,7 +481,7 @@ codes! {
     AdoptNoLeader, None, "the external etcd has no leader among the endpoints in spec.adopt, as seen from site {site}",
         "repair it first, and declare a client URL of each of its members";
     /// The peer URL of an external member looks like that of a slot of this federation.
-    AdoptNameClash, None, "the peer URL of external member {member} looks like that of a slot of this federation",
+    AdoptNameClash, None, "the peer URL of external member {member} looks like one that quorate would give to a member of this federation",
         "give the FederatedEtcd another name; nothing was changed";
     /// An external member has several peer URLs, or one without TLS.
     AdoptPeerUrl, None, "external member {member} needs exactly one peer URL, with https",
@@ -479,13 +494,13 @@ codes! {
         "add its client URL to spec.adopt.endpoints";
     /// A site has no peer certificates from the CA of the external members yet, so its member could not connect to them.
     AdoptCertificateMissing, None, "site {site} waits for {have} peer certificates of the external CA",
-        "see docs/how-to/adopt: give the CA's key to `quorate adopt`, or sign the requests in the adopt folder";
+        "give the CA's key to `quorate adopt`, on Kubernetes as peer-ca.key in the Secret <name>-quorate-adopt; or sign the requests as docs/operate/adopt.md says";
     /// A site cannot connect to the peer port of an external member. Until it can, its slots are not offered.
     AdoptPeerUnreachable, None, "site {site} does not reach the peer port of external member {member}, or is refused there",
         "open the port between them; the external member must trust the CA that is given as spec.adopt.peerCA";
     /// `spec.adopt.mode` permits the removal of an external member only once it cannot start again.
     AdoptMemberRuns, None, "external member {member} at site {site} is removed only after it is stopped permanently",
-        "stop it so that it cannot start again, then list its id in lostMembers";
+        "move its clients first; then stop it so that it cannot start again and list its id in lostMembers, or set spec.adopt.mode to Replace";
     /// An external member is still listed, and no agent could manage it without spec.adopt.
     AdoptUnfinished, None, "external member {member} is still listed; spec.adopt can be removed only after it",
         "put spec.adopt back, and wait until quorate has removed the external members";
@@ -524,7 +539,7 @@ codes! {
         "none needed";
     /// The spec names a site that the agent's configuration does not name.
     NoPeer, None, "site {site} is in the spec, but it is no peer of this agent",
-        "add it to `peers` in the agent's configuration and exchange trust (quorate mesh invite, accept), or correct the spec";
+        "correct the spec, or add the site: quorate mesh add, on machines `peers` in the configuration and quorate mesh invite";
     /// A member is starting.
     Starting, None, "member {member} at site {site} is starting",
         "wait";
@@ -578,7 +593,7 @@ codes! {
         "wait, or end that now with `quorate certs isolate` at every site";
     /// It is not known whether the members admit certificates of other federations.
     IsolationUnknown, Some(Rule::I22), "it is not known whether certificates of other etcds are admitted, because at site {site} {place}",
-        "none needed during a restart; else start that agent or restart that supervisor, or remove a lost site from the mesh";
+        "during a restart, just wait; otherwise start the agent of that site, or restart the member that is named; if the site is lost, replace it or remove it from the mesh";
     /// The store of a spec would give a federation access to something that is not its own.
     StoreForbidden, Some(Rule::I22), "site {site} does not use the store: {place}",
         "name a bucket with credentials of its own in spec.backup";

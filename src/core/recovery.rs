@@ -1,10 +1,12 @@
-//! Recovery of a permanently lost etcd cluster (docs/design/agreement.md): the operator starts it, a ballot decides.
+//! Recovery of a permanently lost etcd cluster (docs/internals/agreement.md): the operator starts it, a ballot decides.
 //!
 //! Every site that may still serve the old cluster first stops its members permanently, and then votes for a higher
 //! epoch. One seed starts with the newest reachable backup, with the most recent log of a member, or empty; all others
 //! join it as learners.
 
 pub mod loss;
+pub mod phase;
+pub mod preflight;
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::condition::Status;
+use crate::condition::{ConditionType, Status};
 use crate::federation::observed::AlarmKind;
 use crate::reason::{Code, Reason, Rule};
 use crate::{progress, restart};
@@ -249,7 +249,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
     use Code as C;
     let case = Case { reason, status };
     let wait = Remedy::of(Action::Wait);
-    let correct = |field| Remedy::edit(Edit::Correct, field);
+    let correct = |field: &str| Remedy::edit(Edit::Correct, field);
     let remove = |field| Remedy::edit(Edit::Remove, field);
     let recover = || {
         let remedy = Remedy::command(RECOVER).only_if("the data of a majority are permanently lost");
@@ -369,7 +369,6 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::DivergentData
         | C::VotersOnOneNode
         | C::MemberRowsDiffer
-        | C::V2Data
         | C::NoRoomToDefragment
         | C::PortInUse
         | C::MemberSlow
@@ -414,6 +413,9 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::Paused => vec![case.at_site(remove("metadata.annotations.quorate.dev/pause"))],
         C::UpdatePaused => vec![remove("spec.update.pause")],
         C::Hibernated => vec![remove("spec.hibernate")],
+        C::BackupNewer if status.restore.is_some() && status.holds(ConditionType::Quorate) => {
+            vec![remove("spec.restore")]
+        }
         C::UpgradeSkipsMinor | C::BackupNewer => vec![correct("spec.version")],
         C::UpgradeOfSingleVoter => {
             vec![case.repair(Fault::Backup), correct("spec.clusters"), correct("spec.version")]
@@ -463,7 +465,37 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::RestoreUsed | C::StillQuorate | C::RestoreOther => vec![remove("spec.restore")],
         C::MembersSurvive => vec![case.repair(Fault::Member), remove("spec.restore")],
         C::SourceUnusable => {
-            vec![correct(if status.cluster_id.is_some() { "spec.restore" } else { "spec.bootstrap.from" })]
+            let source = if status.restore.is_some() { "spec.restore" } else { "spec.bootstrap.from" };
+            let keys = if status.restore.is_some() { "spec.backup.encryption" } else { source };
+            let key = correct(&format!("{keys}.identitySecret")).only_if("the message names a private key");
+            vec![
+                key,
+                case.repair(Fault::Backup).only_if("the message names a file or a store"),
+                correct(source),
+            ]
+        }
+        C::RestoreTooLarge | C::NoRoomToRestore => {
+            let is_quota = reason.code == C::RestoreTooLarge;
+            let first = if is_quota { correct("spec.etcd.quotaBytes") } else { case.repair(Fault::Member) };
+            [first].into_iter().chain(status.restore.as_ref().map(|_| remove("spec.restore"))).collect()
+        }
+        C::RestoreRequested => {
+            let apply = case.at_site(Remedy::edit(Edit::Apply, "spec")).only_if("the restore is meant");
+            let unmeant =
+                "the restore is not meant; if members are already stopped, quorate recover has to follow";
+            vec![apply, remove("spec.restore").only_if(unmeant)]
+        }
+        C::RestoreMissed => {
+            vec![Remedy { site: Some(status.observed_from.clone()), ..Remedy::edit(Edit::Apply, "spec") }]
+        }
+        C::RestoreInterrupted => {
+            let quorate = status.holds(ConditionType::Quorate);
+            let keep = if quorate { case.declare_lost() } else { vec![Remedy::command(RECOVER)] };
+            keep.into_iter().chain([correct("spec.restore").only_if("the restore is still meant")]).collect()
+        }
+        C::V2Data => {
+            let restore = Remedy::command(format!("{RECOVER} --epoch {}", status.epoch));
+            vec![restore.only_if("the message names v2 keys that are not needed, and no client writes"), wait]
         }
         C::RestoreUnfinished => vec![correct("spec.restore")],
         C::RestoreOutdated => {

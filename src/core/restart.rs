@@ -1,4 +1,4 @@
-//! The queue of planned restarts: which voters are due, why, and in which order (docs/design/rules.md). Planner,
+//! The queue of planned restarts: which voters are due, why, and in which order (docs/internals/rules.md). Planner,
 //! controller, status and plan all read it. The token of [`token`] guards each restart.
 
 mod handover;

@@ -1,4 +1,4 @@
-//! The rotation of the three CA roots of a site (docs/how-to/rotate-certificates.md): its phases, and what each one
+//! The rotation of the three CA roots of a site (docs/operate/rotate-certificates.md): its phases, and what each one
 //! demands of all members of the mesh. Roots are named by their SHA-256. Pure.
 
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The options that last served (docs/design/rules.md). New members and seeds start with them, and a member whose etcd
+//! The options that last served (docs/internals/rules.md). New members and seeds start with them, and a member whose etcd
 //! keeps exiting after a change goes back to them. Pure.
 
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
 //! Which CA roots the running etcds have read, and how a member joins voters that have not read those of its site
-//! (docs/design/networking.md). etcd reads roots only at its start, and two voters cannot be restarted without a pause.
+//! (docs/internals/networking.md). etcd reads roots only at its start, and two voters cannot be restarted without a pause.
 //! So a *sponsor*, a site that all voters trust, signs the peer certificates of that member until they have. Pure.
 
 use crate::adopt::CertificateKind;

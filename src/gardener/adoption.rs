@@ -1,4 +1,4 @@
-//! The next step of the adoption of an etcd that etcd-druid runs (docs/how-to/gardener-migration.md). Pure.
+//! The next step of the adoption of an etcd that etcd-druid runs (docs/gardener/migrate.md). Pure.
 //!
 //! The sidecar of an old pod adds its member again whenever it starts without being listed. So the pod is stopped
 //! first, when the planner reports that only this is missing, and its member is declared lost afterwards.

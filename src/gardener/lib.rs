@@ -1,5 +1,5 @@
 //! Runs the objects of etcd-druid that gardenlet creates: each `Etcd` gets a `FederatedEtcd` of the same name, whose
-//! state goes back into its status (docs/how-to/gardener.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
+//! state goes back into its status (docs/gardener/set-up.md). [`translate`], [`bucket`], [`origin`], [`adoption`],
 //! [`migration`], [`network`], [`spread`], [`tombstone`] and [`report`] are pure.
 
 mod adoption;

@@ -1,4 +1,4 @@
-//! The spec of an etcd that moves to another seed (docs/how-to/gardener-migration.md). Pure.
+//! The spec of an etcd that moves to another seed (docs/gardener/migrate.md). Pure.
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::ResourceExt as _;

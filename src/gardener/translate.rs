@@ -20,7 +20,7 @@ use crate::{network, spread};
 const QUOTA: &str = "8Gi";
 
 /// The accepted fields of each section: those that are translated, and those whose purpose quorate meets in its own
-/// way. docs/how-to/gardener.md lists both. Any other field is refused, also one of a later etcd-druid.
+/// way. docs/gardener/differences.md lists both. Any other field is refused, also one of a later etcd-druid.
 const FIELDS: [(&str, &str, &str); 6] = [
     (
         "",

@@ -1,4 +1,4 @@
-//! A model of Kubernetes for tests without a cluster (docs/contributing/testing.md).
+//! A model of Kubernetes for tests without a cluster (docs/internals/testing.md).
 //!
 //! The real watches, reconcile and status writer of one site run against it. Modelled are the API server ([`server`],
 //! [`store`]), the controllers of Kubernetes ([`cluster`], [`collector`]), and the rest of the agent ([`agent`]).

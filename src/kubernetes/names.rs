@@ -94,7 +94,7 @@ fn domain(resolver: &str) -> &str {
     services.unwrap_or("cluster.local").trim_end_matches('.')
 }
 
-/// The Secret with a federation's record. Without an owner it outlives the `FederatedEtcd` (docs/design/agreement.md).
+/// The Secret with a federation's record. Without an owner it outlives the `FederatedEtcd` (docs/internals/agreement.md).
 pub fn record(federation: &ObjectName) -> String {
     format!("{federation}-quorate-record")
 }
@@ -114,7 +114,7 @@ pub(crate) fn highwater(slot_name: &str) -> String {
     format!("{slot_name}-highwater")
 }
 
-/// The DNS name of a slot's Service, the same in every Kubernetes cluster (docs/design/networking.md).
+/// The DNS name of a slot's Service, the same in every Kubernetes cluster (docs/internals/networking.md).
 pub(crate) fn host(federation: &FederationKey, slot_name: &str) -> String {
     format!("{slot_name}.{}.svc", federation.namespace)
 }

@@ -1,4 +1,4 @@
-//! One reconcile for the objects of a federation (docs/design/kubernetes.md).
+//! One reconcile for the objects of a federation (docs/internals/kubernetes.md).
 //!
 //! [`desired`] says which objects should exist, and [`difference`] what is missing of them; both are pure. One [`Task`]
 //! takes those steps. The commands of the controller change the inputs, and wait for the result.

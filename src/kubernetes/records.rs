@@ -1,4 +1,4 @@
-//! The record of a federation and the marks of its slots, in Secrets (docs/design/agreement.md).
+//! The record of a federation and the marks of its slots, in Secrets (docs/internals/agreement.md).
 
 mod deleted;
 #[cfg(test)]
@@ -143,7 +143,7 @@ impl SecretRecords {
         }
     }
 
-    /// Without a Secret: if there are volumes, the record was lost (docs/design/agreement.md).
+    /// Without a Secret: if there are volumes, the record was lost (docs/internals/agreement.md).
     async fn absent(&self) -> kube::Result<Loaded> {
         let label = format!("{}={}", names::FEDERATION, self.federation.name);
         let claims = self.claims.list(&ListParams::default().labels(&label).limit(1)).await?;

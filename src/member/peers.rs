@@ -1,4 +1,4 @@
-//! The members to which etcd may connect, and where they are (docs/design/networking.md).
+//! The members to which etcd may connect, and where they are (docs/internals/networking.md).
 //!
 //! Only the member lists of etcds say who is a member. The agent adds the addresses that other sites have published.
 //! Both are stored on the volume, so that a member restarts without its agent.

@@ -1,4 +1,4 @@
-//! Whether etcd 3.6 would start on the data of a running 3.5, with the same members (docs/how-to/upgrade-etcd.md). 3.5
+//! Whether etcd 3.6 would start on the data of a running 3.5, with the same members (docs/operate/upgrade-etcd.md). 3.5
 //! reads the members from its v2 store, 3.6 from the database, and the two may differ.
 
 use std::collections::BTreeSet;

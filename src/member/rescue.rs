@@ -1,4 +1,4 @@
-//! Recovers the data of a surviving member (docs/design/agreement.md). An isolated etcd replays the member's log to the
+//! Recovers the data of a surviving member (docs/internals/agreement.md). An isolated etcd replays the member's log to the
 //! last entry, on a copy of its archived directory. The resulting database is the initial data of a new cluster.
 
 use std::fs::{self, File};

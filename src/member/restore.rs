@@ -1,4 +1,4 @@
-//! Creates the data directory of a seed from a backup or from the data of a survivor (docs/design/agreement.md).
+//! Creates the data directory of a seed from a backup or from the data of a survivor (docs/internals/agreement.md).
 //!
 //! It is made in `restore/<incarnation>` of the volume, where etcd never starts. So another process than the supervisor
 //! may do that in advance: only the supervisor moves it into place, after the guard has permitted the start.

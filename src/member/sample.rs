@@ -24,7 +24,7 @@ use crate::process::command;
 use crate::root;
 
 /// Interval between two samples. Together with the two seconds between the agents' pings this stays well below the 5 s
-/// after which an agent counts as unreachable (docs/design/rules.md).
+/// after which an agent counts as unreachable (docs/internals/rules.md).
 pub const PERIOD: Duration = Duration::from_millis(1_500);
 
 /// A sample, and the time since its measurement began, ms.

@@ -1,4 +1,4 @@
-//! Backup files (docs/design/backup.md), created by a separate process: its memory and CPU use do not affect etcd and
+//! Backup files (docs/internals/backup.md), created by a separate process: its memory and CPU use do not affect etcd and
 //! the supervisor.
 
 use std::fs::File;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use quorate_core::backup::history::Evidence;
 use quorate_core::backup::{
-    Auth, BackupJob, BackupState, Copies, Depth, File, FileState, Listed, Now, Outcome, Plan, Reading, Role,
-    Round, Sets, Staged, StagedData, Survey, Work,
+    Auth, BackupJob, BackupState, Copies, Depth, File, FileState, Listed, MissingKey, Now, Outcome, Plan,
+    Reading, Role, Round, Sets, StagedData, Survey, Work,
 };
 use quorate_core::federation::member::Mark;
 use quorate_core::id::{FileId, Index, Revision, SiteName, Term, Uid};
@@ -83,18 +83,21 @@ impl World {
     /// One turn of all backup work of an agent.
     pub(crate) fn back_up(&mut self, s: usize, local_backups: &mut LocalBackups, now_ms: u64) {
         self.label(s, local_backups);
+        let has_key = !self.setup.keyless.contains(&s);
         local_backups.local.staged = local_backups.job.stage.as_ref().map(|stage| {
             let wanted = stage.spec.restore.as_ref().and_then(|restore| restore.revision);
             let all = self.sites[s].backups.iter().filter_map(|(uid, folder)| folder.earlier(*uid, ""));
             let found = all
                 .min_by_key(|found| found.saved_at)
-                .filter(|found| wanted <= Some(found.revision.0.cast_unsigned()));
+                .filter(|found| has_key && wanted <= Some(found.revision.0.cast_unsigned()));
             let data = found.map(|found| StagedData {
                 uid: Some(found.uid),
                 reach: found.reach(),
                 text: found.place,
+                needs: Some(self.setup.needs),
+                users: None,
             });
-            Box::new(Staged { spec: stage.digest, result: data.ok_or_else(|| "no such state".into()) })
+            Box::new(stage.answered(data.ok_or_else(|| "no such state".into())))
         });
         if let Some(spec) = local_backups.job.assignment.survey {
             let own =
@@ -120,7 +123,9 @@ impl World {
         } else {
             local_backups.local.listed(now_ms);
         }
-        local_backups.copies = local_backups.local.copies();
+        let key =
+            (!has_key).then(|| Box::new(MissingKey { text: "a key".into(), newest: true, expected: true }));
+        local_backups.copies = Copies { missing_key: key, ..local_backups.local.copies() };
     }
 
     /// Labels the backups of a deleted federation, and takes the label from those of one that runs.

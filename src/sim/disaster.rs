@@ -1,9 +1,11 @@
 //! The loss of a majority in the middle of a change, and the recovery that the operator starts.
 
+use quorate_core::controller::publish::events::Events;
 use quorate_core::federation::member::{Grant, Left, Origin};
 use quorate_core::federation::spec::{RestoreMode, RestoreSpec, Spec};
-use quorate_core::id::{Confirmed, Index, Term};
+use quorate_core::id::{Index, Term};
 use quorate_core::membership::quorum::quorum;
+use quorate_core::recovery::loss::{Loss, usable};
 
 use crate::rng::Rng;
 use crate::site::Cr;
@@ -59,21 +61,33 @@ impl World {
         }
     }
 
-    /// `quorate recover --from survivors`, if a majority has lost its data and no recovery is under way.
-    pub(crate) fn recover(&mut self) -> bool {
-        let records = self.sites.iter().filter_map(|site| site.store.record.as_ref());
-        let newest = records.filter_map(|record| Some((record.epoch, record.uid?))).max();
-        let Some(((epoch, uid), current)) = newest.zip(self.scenario.current.clone()) else { return false };
-        if !self.truth.disaster || current.spec.restore.is_some() {
+    /// `quorate recover` at a site, if no recovery is under way. Where it asks for a choice, that is `--from survivors`.
+    pub(crate) fn recover(&mut self, s: usize) -> bool {
+        let Some((agent, current)) = self.agent(s).zip(self.scenario.current.clone()) else { return false };
+        let report = agent.controller.published(Events::default(), &[]);
+        let sites: Vec<_> =
+            report.view.iter().flat_map(|view| &view.sites).filter_map(|site| usable(site, &[])).collect();
+        let chosen =
+            |from| Loss::of(&report.status, &sites.iter().collect::<Vec<_>>(), &report.earlier, from).ok();
+        let (default, survivors) = (chosen(None).map(|loss| loss.mode), chosen(Some(RestoreMode::Survivors)));
+        let Some(loss) = survivors.filter(|_| self.truth.disaster && current.spec.restore.is_none()) else {
             return false;
+        };
+        if self.truth.rolls_back && default == Some(RestoreMode::Snapshot) {
+            self.violate(
+                "no acknowledged write is lost",
+                "recover chooses a backup, and no disk is lost".to_owned(),
+            );
         }
-        let confirm = Confirmed { uid, epoch: epoch.next() };
+        self.truth.promised = loss.is_complete;
+        let (mode, confirm) = (loss.mode, loss.confirm);
         let restore = Some(RestoreSpec {
-            mode: RestoreMode::Survivors,
+            mode,
             confirm,
             lost_sites: None,
             revision: None,
             revision_epoch: None,
+            earlier_users: None,
         });
         Cr::new(Spec { restore, ..Spec::clone(&current.spec) }, &self.key)
             .map(|cr| self.apply_spec(cr))
@@ -103,14 +117,21 @@ impl World {
         let Some(old) = self.clusters.last() else { return };
         let voters =
             || self.truth.conf.iter().flat_map(|conf| conf.voters()).filter(|at| *at < old.nodes.len());
-        let left = voters().map(|at| old.acknowledged_at(at)).max().unwrap_or(0);
+        let is_all = self.truth.promised || self.truth.rolls_back;
+        let left = if is_all {
+            old.acknowledged()
+        } else {
+            voters().map(|at| old.acknowledged_at(at)).max().unwrap_or(0)
+        };
         let kept = match &grant.restore {
             Some(Origin::Left(folder)) => {
                 let chosen =
                     old.nodes.iter().position(|node| node.site == s && node.id.to_string() == *folder);
                 chosen.map_or(0, |at| old.acknowledged_at(at))
             }
-            _ => left,
+            // The operator has confirmed the loss of everything after the chosen state.
+            _ if self.truth.rolls_back => left,
+            _ => 0,
         };
         if voters().any(|at| old.nodes[at].running) {
             self.violate("i7", "a voter of the old cluster runs beside the seed of a recovery".to_owned());

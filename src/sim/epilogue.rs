@@ -35,7 +35,7 @@ pub(crate) fn play(w: &mut World) {
     if w.has_stragglers() {
         return;
     }
-    let played = w.saved().and_then(|()| match rng.below(7) {
+    let played = w.saved().and_then(|()| match rng.below(9) {
         0 => w.create_again(&mut rng),
         kind @ (1 | 2) => {
             w.late_disks(&mut rng, kind == 1);
@@ -43,6 +43,10 @@ pub(crate) fn play(w: &mut World) {
         }
         3 => w.put_back(&mut rng),
         5 | 6 => w.disaster(&mut rng),
+        7 | 8 => {
+            w.roll_back(&mut rng);
+            Ok(())
+        }
         _ => w.reinstall(),
     });
     if let (Err(what), true) = (played.and_then(|()| w.saved()), w.violations.is_empty()) {

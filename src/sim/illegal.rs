@@ -348,7 +348,8 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
         | Rule::I21
         | Rule::I22
         | Rule::I27
-        | Rule::I28 => {
+        | Rule::I28
+        | Rule::I30 => {
             return None;
         }
     };

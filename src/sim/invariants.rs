@@ -1,4 +1,4 @@
-//! The rules of docs/design/rules.md as predicates on the true state: one function each, run after every event.
+//! The rules of docs/internals/rules.md as predicates on the true state: one function each, run after every event.
 
 use quorate_core::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use quorate_core::federation::member::IncarnationState;

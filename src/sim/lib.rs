@@ -29,6 +29,7 @@ mod observe;
 mod operator;
 mod perform;
 pub mod rng;
+mod rollback;
 pub mod roots;
 pub mod run;
 pub mod scenario;

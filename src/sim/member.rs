@@ -245,25 +245,11 @@ impl World {
         }
     }
 
-    /// Whether the specs of all sites ask for a rollback that this site has not made. Only then a serving member is fenced.
-    fn rolls_back(&self, s: usize) -> bool {
-        let epoch = self.sites[s].store.record.as_ref().map(|record| record.epoch);
-        let Some(own) = &self.sites[s].cr else { return false };
-        let mut named = self
-            .sites
-            .iter()
-            .filter(|site| own.spec.clusters.iter().any(|cluster| cluster.name == site.name));
-        named.all(|site| {
-            let restore = site.cr.as_ref().and_then(|cr| cr.spec.restore.as_ref());
-            restore.is_some_and(|restore| restore.revision.is_some() && Some(restore.confirm.epoch) > epoch)
-        })
-    }
-
     /// Stops etcd and moves its directory to the archive.
     pub fn archive(&mut self, s: usize, v: usize) {
         if let Some((cluster, at)) = self.sites[s].volumes[v].node {
             let attested = self.attested_lost(self.clusters[cluster].nodes[at].id);
-            let permitted = attested || self.rolls_back(s);
+            let permitted = attested || self.truth.rolls_back;
             self.truth.note_archive(&self.clusters[cluster], at, permitted);
             self.clusters[cluster].stop(at);
         }

@@ -142,7 +142,7 @@ impl World {
     ) {
         let Some(other) = self.site(to) else { return };
         // A site cannot tell a federation that moves to it from a new one if it never receives messages from the old sites. The
-        // operator has to see to that (docs/how-to/take-a-site-out.md), so this question gets through.
+        // operator has to see to that (docs/reference/changes.md), so this question gets through.
         if matches!(question, Question::NameTaken) && agent.mailbox.received[other] == 0 {
             let reply = Ok(Reply::NameTaken(self.sites[other].store.written));
             return agent.results.push(Input::Replied { round, site: to.clone(), reply });

@@ -121,7 +121,7 @@ impl World {
             return self.connect(site.filter(|_| flags.contains("--replace")));
         }
         if command == remedy::RECOVER {
-            return self.recover();
+            return self.recover(s);
         }
         // The command needs a local voter.
         let serves = self.sites[s].volumes.iter().any(|volume| self.running(s, &volume.slot).is_some());
@@ -154,7 +154,13 @@ impl World {
             Edit::Append if field == remedy::LOST_MEMBERS => {
                 let id: MemberId = serde_json::from_value(value?).ok()?;
                 let node = self.clusters.last().and_then(|cluster| cluster.nodes.get(cluster.find(id)?))?;
-                let lost = self.sites[node.site].gone && current.spec.lost_members().all(|known| known != id);
+                let is_fenced = self.truth.rolls_back
+                    && self.sites[node.site]
+                        .volumes
+                        .iter()
+                        .any(|volume| volume.left.as_ref().is_some_and(|left| left.member == id));
+                let lost = (self.sites[node.site].gone || is_fenced)
+                    && current.spec.lost_members().all(|known| known != id);
                 let first = |spec: &mut Spec| spec.clusters[0].lost_members.get_or_insert_default().push(id);
                 return (lost && self.edit_spec(first)).then_some(());
             }

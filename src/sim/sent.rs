@@ -1,4 +1,4 @@
-//! The rules of docs/design/rules.md for a membership call, checked when it is sent: one function each.
+//! The rules of docs/internals/rules.md for a membership call, checked when it is sent: one function each.
 
 use std::sync::Arc;
 

@@ -32,6 +32,10 @@ pub struct Setup {
     pub data: u64,
     /// The NOSPACE alarm stays until it is disarmed; histories set this too.
     pub full: bool,
+    /// What the data of a rollback need; histories set this too.
+    pub needs: quorate_core::backup::Needs,
+    /// The sites that lack the private key of the backups; histories set this too.
+    pub keyless: Vec<usize>,
 }
 
 impl Setup {
@@ -56,6 +60,8 @@ impl Default for Setup {
             unsaved: false,
             data: 1 << 20,
             full: false,
+            needs: quorate_core::backup::Needs::default(),
+            keyless: Vec::new(),
         }
     }
 }

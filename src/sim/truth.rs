@@ -38,6 +38,10 @@ pub struct Truth {
     pub alarm_since: u64,
     /// A majority of the voters has lost its data.
     pub disaster: bool,
+    /// The operator has confirmed a rollback at every site. Only then a serving member may be stopped permanently.
+    pub(crate) rolls_back: bool,
+    /// `quorate recover` has promised that no acknowledged write is lost.
+    pub(crate) promised: bool,
     pub(crate) ops: Vec<Op>,
     pub(crate) seeds: Vec<(Uid, Epoch, usize)>,
     pub(crate) forgiven: u32,
@@ -68,6 +72,8 @@ impl Truth {
             files: 0,
             alarm_since: 0,
             disaster: false,
+            rolls_back: false,
+            promised: false,
             ops: Vec::new(),
             seeds: Vec::new(),
             forgiven: 0,

@@ -1,4 +1,4 @@
-//! Merges a full snapshot and its incremental backups into one database (docs/design/backup.md).
+//! Merges a full snapshot and its incremental backups into one database (docs/internals/backup.md).
 //!
 //! Incremental backups are newer than everything in the snapshot, so their rows are appended to the tree of the
 //! keyspace. No etcd replays them, and every row keeps its revision, version and lease.
@@ -19,6 +19,8 @@ use crate::sequence::Sequence;
 /// TTL in seconds of a lease of which only the id is known. Most leases in Kubernetes belong to events, which live for
 /// an hour. A client that renews or revokes the lease corrects a long TTL; a short one deletes keys too early.
 const LEASE_TTL: i64 = 3_600;
+/// TTL in seconds of such a lease if a later list lacks it: it has begun and ended between two backups.
+pub const ENDED_LEASE_TTL: i64 = 10;
 
 /// A backup set: a full snapshot and its incremental backups, in order.
 pub struct Chain {
@@ -41,6 +43,8 @@ pub struct Built {
     pub proven: Option<u64>,
     /// The full snapshot has a checksum, and it matches.
     pub sealed: bool,
+    /// How many leases the backups do not list, and the TTL in seconds that they get.
+    pub guessed_leases: Option<(usize, i64)>,
 }
 
 /// A built database after a read of every page.
@@ -133,6 +137,8 @@ struct Merge<'a> {
     leases: BTreeMap<i64, i64>,
     /// Leases that rows refer to.
     seen: BTreeSet<i64>,
+    /// The revision of the latest list of leases.
+    listed: u64,
 }
 
 impl<'a> Merge<'a> {
@@ -167,6 +173,7 @@ impl<'a> Merge<'a> {
             released: compaction.revision(),
             leases,
             seen,
+            listed: first,
         })
     }
 
@@ -185,6 +192,7 @@ impl<'a> Merge<'a> {
                 self.leases.clear();
                 self.seen.clear();
             }
+            self.listed = rev;
             self.leases.extend(leases.into_iter().map(|Lease(id, ttl)| (id, ttl)));
         }
         Ok(())
@@ -205,11 +213,12 @@ impl<'a> Merge<'a> {
 
     fn finish(mut self) -> Result<Built, Error> {
         let (last, changes) = (self.sequence.finish()?, self.changes);
+        let ttl = if self.listed >= last { ENDED_LEASE_TTL } else { LEASE_TTL };
+        self.seen.retain(|id| !self.leases.contains_key(id));
+        let guessed_leases = (!self.seen.is_empty()).then_some((self.seen.len(), ttl));
         if changes > 0 || self.shortened {
             self.edit.close(name::KEY, self.tail)?;
-            for id in self.seen {
-                self.leases.entry(id).or_insert(LEASE_TTL);
-            }
+            self.leases.extend(self.seen.into_iter().map(|id| (id, ttl)));
             let leases = self.leases.into_iter().map(|(id, ttl)| {
                 let value = Message::default().some(1, id.cast_unsigned()).some(2, ttl.cast_unsigned());
                 (id.to_be_bytes().to_vec(), value.0)
@@ -223,6 +232,6 @@ impl<'a> Merge<'a> {
             }
             self.edit.commit()?;
         }
-        Ok(Built { revision: last, changes, proven: None, sealed: false })
+        Ok(Built { revision: last, changes, proven: None, sealed: false, guessed_leases })
     }
 }

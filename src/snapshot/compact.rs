@@ -1,4 +1,4 @@
-//! Compacts and defragments a backup like etcd itself (docs/design/backup.md).
+//! Compacts and defragments a backup like etcd itself (docs/internals/backup.md).
 
 use std::fs::File;
 use std::io::Write;
@@ -39,7 +39,7 @@ impl<'a> Compacted<'a> {
     }
 
     /// The same for a merged database, given its last revision and the HashKV that it must have.
-    pub(crate) fn of(
+    pub fn of(
         file: &'a File,
         (revision, live): (u64, Option<HashKv>),
         at: Option<u64>,

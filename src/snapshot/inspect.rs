@@ -11,7 +11,7 @@ use crate::seal::{self, SEAL};
 
 /// The size of a database is a multiple of this, that of a snapshot with its checksum is not.
 pub(crate) const SECTOR: u64 = 512;
-const STORAGE_VERSION: &[u8] = b"storageVersion";
+pub(crate) const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 /// A member as stored in the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ pub fn stored<S: Source>(source: S) -> Result<Stored, Error> {
     Ok(Stored { members: members(&db, &buckets)?, storage_version })
 }
 
-fn text<S: Source>(
+pub(crate) fn text<S: Source>(
     db: &Db<S>,
     buckets: &[Bucket],
     bucket: &[u8],

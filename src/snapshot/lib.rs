@@ -26,6 +26,7 @@ pub mod keyspace;
 pub mod manifest;
 pub mod moment;
 pub mod mvcc;
+pub mod outline;
 mod proto;
 pub mod restore;
 pub mod retention;

@@ -1,4 +1,4 @@
-//! The manifest: entries that list the files of a backup, each linked to the previous one (docs/design/backup.md).
+//! The manifest: entries that list the files of a backup, each linked to the previous one (docs/internals/backup.md).
 
 use std::collections::BTreeSet;
 

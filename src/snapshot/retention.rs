@@ -1,4 +1,4 @@
-//! Selects expired backups (docs/design/backup.md).
+//! Selects expired backups (docs/internals/backup.md).
 //!
 //! A backup set is a full snapshot with its incremental backups. The most recent verified set and all later ones are
 //! never deleted; if no set was ever verified, nothing is deleted. This rule depends on the order of the manifest, not

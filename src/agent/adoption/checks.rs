@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::facts::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer, is_small};
 use super::settings;
 
-/// The oldest patch of each minor whose membership changes are known to be sound (docs/design/etcd.md).
+/// The oldest patch of each minor whose membership changes are known to be sound (docs/internals/etcd.md).
 const OLDEST: [(u16, u16, u16); 3] = [(3, 5, 30), (3, 6, 11), (3, 7, 0)];
 
 /// How a check ended.
@@ -65,15 +65,15 @@ pub struct Member {
     pub learner: bool,
 }
 
-fn ok(what: &'static str, found: impl Into<String>) -> Check {
+pub(super) fn ok(what: &'static str, found: impl Into<String>) -> Check {
     Check { what, verdict: Verdict::Ok, found: found.into(), remedy: String::new() }
 }
 
-fn warn(what: &'static str, found: impl Into<String>, remedy: impl Into<String>) -> Check {
+pub(super) fn warn(what: &'static str, found: impl Into<String>, remedy: impl Into<String>) -> Check {
     Check { what, verdict: Verdict::Warn, found: found.into(), remedy: remedy.into() }
 }
 
-fn missing(what: &'static str, found: impl Into<String>, remedy: impl Into<String>) -> Check {
+pub(super) fn missing(what: &'static str, found: impl Into<String>, remedy: impl Into<String>) -> Check {
     Check { what, verdict: Verdict::Missing, found: found.into(), remedy: remedy.into() }
 }
 
@@ -107,7 +107,7 @@ pub fn checks(facts: &Facts, key: &FederationKey, site: &SiteName, ca_key: bool)
         all.push(warn(
             "certificates",
             found,
-            "see docs/how-to/adopt: requests wait in the adopt folder of this site",
+            "give --peer-ca-key, or sign the requests in <stateDir>/adopt of this site as docs/operate/adopt.md says",
         ));
     }
     let found = "quorate cannot fence other software that changes the members of this etcd";
@@ -187,7 +187,12 @@ fn health(seen: &ExaminedEtcd) -> Vec<Check> {
     };
     let mut all = all_of("health", good, found, "repair the etcd first");
     let alarms = seen.alarms.iter().map(|alarm| format!("{} of member {}", alarm.kind.name(), alarm.member));
-    all.extend(all_of("alarms", "none", alarms.collect(), "see docs/runbooks/alarm"));
+    all.extend(all_of(
+        "alarms",
+        "none",
+        alarms.collect(),
+        "end the alarm first; docs/runbooks/alarm.md says how",
+    ));
     all
 }
 
@@ -229,7 +234,8 @@ fn data(seen: &ExaminedEtcd) -> Vec<Check> {
     {
         found.push("HashKV differs between members at one revision".to_owned());
     }
-    let remedy = "see docs/runbooks/divergent-data";
+    let remedy =
+        "replace the member whose data differ first; docs/runbooks/divergent-data.md says how to find it";
     let whole = hashes.len() == voters.len()
         && hashes.iter().all(|(_, compacted)| Some(*compacted) == hashes.first().map(|h| h.1));
     let mut all = if whole || !found.is_empty() {

@@ -23,6 +23,8 @@ pub struct Facts {
     pub agent: Option<String>,
     /// Why this site has no etcd of that minor version; none = it has one, or the check was not possible.
     pub no_binary: Option<String>,
+    /// What its clients use.
+    pub clients: super::clients::Clients,
 }
 
 /// An external etcd.

@@ -22,7 +22,8 @@ const LONG_MS: u64 = 60_000;
 /// The steps from an external etcd to the members of a manifest, if `site` declares its endpoints.
 pub fn plan(seen: &ExaminedEtcd, wanted: &Manifest, site: &SiteName) -> Vec<PlanLine> {
     let view = view(seen, wanted, site);
-    let (steps, _) = plan::plan(&view, &desired(wanted));
+    let slots = quorate_core::adopt::desired(wanted.spec.adopt_mode(), &wanted.layout.slots, Some(&view));
+    let (steps, _) = plan::plan(&view, &Desired { slots, ..desired(wanted) });
     let mut lines = plan_lines(&steps);
     for line in &mut lines {
         // The URLs of this model are not real: other sites choose their own.

@@ -1,4 +1,4 @@
-//! Which stores the spec of a tenant may name (rule I22, docs/design/isolation.md).
+//! Which stores the spec of a tenant may name (rule I22, docs/internals/isolation.md).
 
 use std::path::Path;
 

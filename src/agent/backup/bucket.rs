@@ -33,7 +33,7 @@ pub(super) struct Bucket {
     pub(super) repository: Arc<Repository>,
     /// Its own credentials, if it has any.
     credentials: Option<Variables>,
-    /// Whether it separates two writers. Otherwise nothing is ever deleted (docs/design/backup.md).
+    /// Whether it separates two writers. Otherwise nothing is ever deleted (docs/internals/backup.md).
     pub(super) excludes: bool,
     /// It has got files.
     supplied: Notify,

@@ -1,4 +1,4 @@
-//! Automatic backups (docs/design/backup.md). The agent beside the raft leader backs etcd up and copies the files to
+//! Automatic backups (docs/internals/backup.md). The agent beside the raft leader backs etcd up and copies the files to
 //! the agents of other sites. Each has its own [`crate::local_backups`], which `quorate snapshot` reads like any other backup.
 //! `quorate_core::backup` decides; this module reads etcd, and writes, copies and audits the files.
 //!

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future;
 use quorate_backup::store::Store;
+use quorate_core::backup::StagedData;
 use quorate_core::backup::staging::{FILE, Stage};
-use quorate_core::backup::{Staged, StagedData};
 use quorate_core::federation::source::BootstrapSource;
 use quorate_core::federation::spec::RestoreSpec;
 use quorate_core::id::Uid;
@@ -82,9 +82,8 @@ impl<R: Runtime> Backups<R> {
                     (_, None, None) => Err(Fault::new("the spec names no data")),
                 };
             let built = result.is_ok();
-            let result = result.map_err(|fault| fault.to_string().into());
-            self.local_backups
-                .edit_state(|local| local.staged = Some(Box::new(Staged { spec: stage.digest, result })));
+            let staged = stage.answered(result.map_err(|fault| fault.to_string().into()));
+            self.local_backups.edit_state(|local| local.staged = Some(Box::new(staged)));
             if built {
                 until_changed(&self.local_backups.0.folder.join(FILE)).await;
                 self.local_backups.edit_state(|local| local.staged = None);
@@ -101,7 +100,9 @@ impl<R: Runtime> Backups<R> {
         let newest = stage.newest.map(|(epoch, revision)| (Some(epoch.0), Some(revision.0.cast_unsigned())));
         let (epoch, revision) = newest.unwrap_or((restore.revision_epoch, restore.revision));
         let (of, raise_for_epoch) = (Some(restore.confirm.uid.to_string()), Some(restore.confirm.epoch.0));
-        let wanted = State { of, epoch, revision, at: None, raise_for_epoch };
+        let users_from = stage.users.as_ref().map(|_| self.local_place().url);
+        let wanted =
+            State { of, epoch, revision, at: None, raise_for_epoch, quota: Some(stage.quota), users_from };
         let keys = stage.spec.backup.as_ref().and_then(|backup| backup.identity_secret());
         let mut causes = match self.build(&self.local_place(), &wanted, keys).await {
             Err(fault) if newest.is_none() => vec![fault.to_string()],
@@ -141,7 +142,8 @@ impl<R: Runtime> Backups<R> {
         };
         let of = self.choose(&open(&place.url, place.credentials.as_ref())?, from, restricted).await?;
         let (at, raise_for_epoch) = (from.at.clone(), (from.raise_revisions == Some(true)).then_some(1));
-        let wanted = State { of, epoch: None, revision: from.revision, at, raise_for_epoch };
+        let (revision, quota) = (from.revision, Some(stage.quota));
+        let wanted = State { of, revision, at, raise_for_epoch, quota, ..State::default() };
         let data = self
             .build(&place, &wanted, from.identity_secret.as_deref().or_else(|| backup.identity_secret()))
             .await?;

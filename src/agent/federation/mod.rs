@@ -1,7 +1,7 @@
 //! One federation at this site: one task that drives its [`Controller`], which makes all decisions.
 //!
 //! Commands run beside the task, so that peers are answered and members polled during a step. The task itself waits
-//! only for durable writes, which makes the answers serial (docs/design/agreement.md).
+//! only for durable writes, which makes the answers serial (docs/internals/agreement.md).
 
 #[cfg(feature = "crash-points")]
 pub(crate) mod crash;

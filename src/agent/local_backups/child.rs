@@ -39,6 +39,12 @@ pub struct State {
     pub at: Option<String>,
     /// Revisions continue after all of the epochs before this one, and of all backup files.
     pub raise_for_epoch: Option<u64>,
+    /// The quota of the new etcd.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<u64>,
+    /// The folder whose newest backup has the users and roles, if not the state itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub users_from: Option<String>,
 }
 
 /// What the subprocess prints.

@@ -1,4 +1,4 @@
-//! Audits, verifies and prunes the local backups, whichever site makes them (docs/design/backup.md).
+//! Audits, verifies and prunes the local backups, whichever site makes them (docs/internals/backup.md).
 
 use std::time::Duration;
 

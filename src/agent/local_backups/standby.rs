@@ -1,5 +1,5 @@
 //! A standby replica keeps copies of the backups that the active agent makes: a federation in a single Kubernetes
-//! cluster has no other site for them (docs/design/backup.md). They are there when the replica becomes active.
+//! cluster has no other site for them (docs/internals/backup.md). They are there when the replica becomes active.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Mesh, removal_notices};
 
-/// Interval of pings, which refresh the age of everything that did not change (docs/design/networking.md).
+/// Interval of pings, which refresh the age of everything that did not change (docs/internals/networking.md).
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval of pings until the distance is settled, because the timers of a bootstrap and of a new spec depend on it.
 const FIRST_PINGS_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! Copies of backups between agents (docs/design/backup.md).
+//! Copies of backups between agents (docs/internals/backup.md).
 
 use std::time::Duration;
 

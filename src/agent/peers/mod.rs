@@ -1,5 +1,5 @@
 //! The mesh: the agents of the other sites. An outgoing stream to each peer carries the local observations, the streams
-//! of the peers carry theirs, and questions are single calls (docs/design/networking.md).
+//! of the peers carry theirs, and questions are single calls (docs/internals/networking.md).
 
 mod client;
 mod contact;

@@ -1,4 +1,4 @@
-//! Notifies sites that were removed from a spec, and receives such notices (docs/design/networking.md, `Retired`).
+//! Notifies sites that were removed from a spec, and receives such notices (docs/internals/networking.md, `Retired`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ use crate::handle::Handle;
 use crate::local_backups::standby::StandbyBackups;
 use crate::local_backups::{LocalBackups, Offer};
 
-/// Larger messages are refused before they are read (docs/design/networking.md).
+/// Larger messages are refused before they are read (docs/internals/networking.md).
 const LIMIT: usize = document::LIMIT + 64 * 1024;
 
 struct Service {

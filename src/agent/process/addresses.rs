@@ -2,7 +2,7 @@
 //! published, and kept: an address that changed by itself would disconnect a running member.
 //!
 //! Each federation has `addresses.json` in its folder. The first one uses the ports base + 10 × ordinal; each further
-//! one uses the next block of ports that is completely free (docs/design/networking.md).
+//! one uses the next block of ports that is completely free (docs/internals/networking.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -66,7 +66,7 @@ pub struct Address {
     /// The peer URL of the member in etcd's member list.
     pub peer_url: PeerUrl,
     /// Further URLs that are served: those that the member was to get since the member list last changed. An abandoned
-    /// change may still take effect, so its URL is served until the next one is resolved (docs/design/agreement.md).
+    /// change may still take effect, so its URL is served until the next one is resolved (docs/internals/agreement.md).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<PeerUrl>,
 }

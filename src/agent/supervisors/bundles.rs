@@ -1,4 +1,4 @@
-//! The CA bundles of the local members of one federation: whom their ports admit (docs/design/isolation.md).
+//! The CA bundles of the local members of one federation: whom their ports admit (docs/internals/isolation.md).
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -125,7 +125,7 @@ pub struct Storage {
     pub volume_attributes_class_name: Option<String>,
 }
 
-/// How members of other sites reach those of this one (docs/design/networking.md).
+/// How members of other sites reach those of this one (docs/internals/networking.md).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Exposure {

@@ -201,7 +201,7 @@ fn adopt_of(section: &AdoptSection, errors: &mut Errors) -> Option<AdoptSpec> {
 }
 
 fn restore_of(section: &RestoreSection, errors: &mut Errors) -> Option<RestoreSpec> {
-    let RestoreSection { mode, confirm, lost_sites, revision, revision_epoch } = section;
+    let RestoreSection { mode, confirm, lost_sites, revision, revision_epoch, earlier_users } = section;
     let lost_sites = errors.list("spec.restore.lostSites", lost_sites.as_ref());
     let confirm = errors.parse("spec.restore.confirm", confirm)?;
     Some(RestoreSpec {
@@ -210,6 +210,7 @@ fn restore_of(section: &RestoreSection, errors: &mut Errors) -> Option<RestoreSp
         lost_sites,
         revision: *revision,
         revision_epoch: *revision_epoch,
+        earlier_users: *earlier_users,
     })
 }
 

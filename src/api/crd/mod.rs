@@ -3,7 +3,7 @@
 //! [`from_cr`] can report all their mistakes at once.
 //!
 //! The spec has no defaults: the digest of a spec is taken before defaulting, and defaults live in `quorate-core`
-//! (docs/design/agreement.md). The CEL rules check what CEL can express, with the messages of `core`; `core` repeats
+//! (docs/internals/agreement.md). The CEL rules check what CEL can express, with the messages of `core`; `core` repeats
 //! these checks for manifest files.
 
 mod convert;
@@ -239,6 +239,10 @@ pub struct RestoreSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1), extend("format" = "int64"))]
     pub revision_epoch: Option<u64>,
+    /// With `revision`: users and roles go back too, so that deleted users and replaced passwords are valid again.
+    /// Absent: they stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_users: Option<bool>,
 }
 
 /// An exception by the operator: only I3, I13 and I17 can be overridden, for one operation.

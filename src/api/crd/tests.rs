@@ -39,7 +39,7 @@ fn full() -> Value {
         },
         "restore": {
             "mode": "Snapshot", "confirm": "01234567-89ab-cdef-0123-456789abcdef/2", "lostSites": ["west"],
-            "revision": 7, "revisionEpoch": 1,
+            "revision": 7, "revisionEpoch": 1, "earlierUsers": true,
         },
         "override": {"rule": "I3", "operation": "x", "by": "y"},
     })

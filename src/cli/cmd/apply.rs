@@ -35,7 +35,7 @@ Examples:
   $ quorate apply -f main.yaml --dry-run -o json | jq '.[].plan'
   $ quorate apply -f main.yaml --context east --context west --context north   # in all of these Kubernetes clusters
 
-Exit codes: 3 if a rule refuses the change, 5 after a timeout; see `quorate --help` for the others.")]
+Exit codes: 3 if a rule refuses the change, 5 after a timeout; see `quorate help` for the others.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct Args {
     /// YAML with FederatedEtcd objects; - for stdin

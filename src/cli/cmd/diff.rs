@@ -19,7 +19,7 @@ Examples:
   $ quorate diff -f main.yaml
   $ quorate diff -f main.yaml --context east --context west --context north
 
-Exit codes: 0 nothing differs, 1 something does; see `quorate --help` for the others.")]
+Exit codes: 0 nothing differs, 1 something does; see `quorate help` for the others.")]
 pub(super) struct Args {
     /// YAML with FederatedEtcd objects; - for stdin
     #[arg(short, long, value_name = "FILE")]

@@ -85,7 +85,7 @@ fn ask(reason: Option<&str>) -> Result<Asked, Failure> {
 
 /// What a reason means, on one line.
 pub fn meaning(code: Code) -> String {
-    code.meaning().trim().replace('\n', " ")
+    code.meaning().split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn paragraphs(code: Code) -> Vec<(&'static str, String)> {

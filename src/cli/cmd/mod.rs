@@ -18,6 +18,7 @@ mod doctor;
 mod endpoints;
 pub mod explain;
 mod gateway;
+mod help;
 mod install;
 mod member;
 mod members;
@@ -103,6 +104,7 @@ Examples:
     CheckWays(check_ways::Args),
     Completion(completion::Args),
     Version(version::Args),
+    Help(help::Args),
 }
 
 /// The result of a command.
@@ -121,10 +123,11 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         return runtime
             .map_or_else(|failure| failure.report(), |r| r.block_on(quorate_member::segment::run()));
     }
-    let mut command = command(args.first().map(OsString::as_os_str).map(Path::new));
+    let program = args.first().map(OsString::as_os_str).map(Path::new);
+    let (mut command, name) = (command(program), name(program));
     let matches = command.try_get_matches_from_mut(args);
     match matches.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches)) {
-        Ok(cli) => run(cli.command).unwrap_or_else(|failure| failure.report()),
+        Ok(cli) => run(cli.command, name).unwrap_or_else(|failure| failure.report()),
         Err(error) => {
             // clap returns help and version as errors too; all others are wrong arguments.
             let code = if error.use_stderr() { Exit::Usage as u8 } else { 0 };
@@ -134,7 +137,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-fn run(command: Sub) -> Outcome {
+fn run(command: Sub, name: &'static str) -> Outcome {
     match command {
         Sub::Status(args) => wait(status::run(args)),
         Sub::Members(args) => wait(members::run(args)),
@@ -169,6 +172,7 @@ fn run(command: Sub) -> Outcome {
         Sub::OwnFolder(args) => own_folder::run(&args),
         Sub::Completion(args) => Ok(completion::run(&args)),
         Sub::Version(args) => version::run(&args),
+        Sub::Help(args) => help::run(&args, name),
     }
 }
 
@@ -195,12 +199,17 @@ fn wait(work: impl Future<Output = Outcome>) -> Outcome {
     runtime(false)?.block_on(work)
 }
 
-/// The command line under the name of the call: `quorate`, or `kubectl quorate` as a plugin of kubectl.
-pub fn command(program: Option<&Path>) -> Command {
+/// The name of the call: `quorate`, or `kubectl quorate` as a plugin of kubectl.
+fn name(program: Option<&Path>) -> &'static str {
     let plugin =
         program.and_then(Path::file_name).is_some_and(|name| name.to_string_lossy().starts_with("kubectl-"));
-    let command = Cli::command();
-    if plugin { renamed(command.bin_name("kubectl quorate"), "kubectl quorate") } else { command }
+    if plugin { "kubectl quorate" } else { "quorate" }
+}
+
+/// The command line under the name of the call.
+pub fn command(program: Option<&Path>) -> Command {
+    let name = name(program);
+    renamed(Cli::command().bin_name(name), name).override_help(help::first_page(name))
 }
 
 /// Replaces the name of the program in all examples.

@@ -1,6 +1,7 @@
 //! `quorate recover`: disaster recovery after permanent loss of quorum, and the rollback to an earlier state.
 
 mod document;
+mod preflight;
 mod rollback;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use quorate_core::report::FederationReport;
 use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
+use self::document::Change;
 use self::rollback::Rollback;
 use super::Outcome;
 use super::apply::{self, Done, Restore, WaitArgs};
@@ -46,6 +48,7 @@ Examples:
   $ quorate recover etcd/main --yes --wait=false                                # on machines: at all sites but the last one
   $ quorate recover etcd/main --lost-site north                                 # north is completely lost
   $ quorate recover etcd/main --at 8:00                                         # roll back, also with quorum")]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
@@ -63,7 +66,10 @@ pub(super) struct Args {
     /// Only print that state as JSON, for the same command outside the pod
     #[arg(long, hide = true, requires = "When")]
     describe: bool,
-    /// Show the data loss only
+    /// Also take users and roles back: deleted users and replaced passwords are valid again
+    #[arg(long, requires = "When")]
+    earlier_users: bool,
+    /// Show the data loss and the checks only
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation
@@ -104,7 +110,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let Some(client) = clients.first() else { return Ok(ExitCode::SUCCESS) };
     let status = &federation(client, args.federation.as_deref()).await?;
     let report = settled_report(client, status, args.when.flags().is_empty()).await?;
-    let (restore, description, mut value) = if args.when.flags().is_empty() {
+    let (restore, description, mut value, needs) = if args.when.flags().is_empty() {
         let unfinished =
             |restore: &&RestoreSpec| status.cluster_id.is_none() || restore.confirm.epoch > status.epoch;
         let before = report.own.as_ref().and_then(|own| own.restore.as_ref()).filter(unfinished);
@@ -113,7 +119,13 @@ pub(super) async fn run(args: Args) -> Outcome {
                 "warning: this replaces the rollback in the spec; to go on with that, add --revision {revision}"
             );
         }
-        after_disaster(&args, &report)?
+        let (restore, description, value) = after_disaster(&args, &report)?;
+        let needs = if restore.mode == RestoreMode::Snapshot {
+            preflight::of_newest(client, status).await
+        } else {
+            None
+        };
+        (restore, description, value, needs)
     } else {
         let Some(uid) = status.uid else {
             let failure =
@@ -125,26 +137,33 @@ pub(super) async fn run(args: Args) -> Outcome {
             print(&json::json(&rollback)?);
             return Ok(ExitCode::SUCCESS);
         }
+        let is_lost = |name: &str| args.lost_sites.iter().any(|lost| lost.as_str() == name);
+        for site in status.sites.iter().filter(|site| !site.reachable && !is_lost(&site.name)) {
+            eprintln!(
+                "warning: the agent of {} does not answer. The rollback waits until it does, or is named with --lost-site.",
+                site.name
+            );
+        }
         let confirm = Confirmed { uid, epoch: status.epoch.max(Epoch(rollback.present_epoch)).next() };
         let restore = RestoreSpec {
             revision: Some(rollback.revision),
             revision_epoch: Some(rollback.epoch),
+            earlier_users: args.earlier_users.then_some(true),
             ..args.restore(RestoreMode::Snapshot, confirm)
         };
-        (
-            restore,
-            rollback.text(status, &args.when, &args.lost_sites, client.pod().is_none()),
-            json!({"rollback": rollback}),
-        )
+        let text = rollback.text(status, &args.when, &restore, client.pod().is_none());
+        (restore, text, json!({"rollback": rollback}), rollback.needs)
     };
-    let text = document::with(&report, &clients, &restore)?;
+    let change = Change::of(&report, &restore)?;
+    let checks = preflight::run(client, &report, &change.spec, needs).await?;
+    let text = change.document(&report, &clients)?;
     let mut previews = apply::for_all(&clients, apply::previews(client, "the FederatedEtcd", &text).await?);
     for preview in &mut previews {
         preview.restore = Restore::Only(restore.clone());
     }
     if args.output == Plain::Table {
         let places = previews.iter().map(|preview| preview.places(args.dry_run)).collect::<String>();
-        print(&format!("{description}\n{}{places}", document::indented(&restore)));
+        print(&format!("{description}\n{}{}{places}", preflight::text(&checks), change.lines()));
     }
     let done = if args.dry_run {
         Done::default()
@@ -153,6 +172,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     };
     (value["federation"], value["mode"], value["confirm"]) =
         (json!(full_name(status)), json!(restore.mode), json!(restore.confirm));
+    value["checks"] = json!(checks);
     value["digest"] = json!(previews.first().map(|preview| preview.digest));
     (value["written"], value["done"]) = (json!(done.written), json!(done.lines.is_some()));
     print(&match args.output {
@@ -226,7 +246,7 @@ fn candidates(status: &Status, earlier: &[Earlier], chosen: Option<Uid>) -> Resu
 impl Args {
     fn restore(&self, mode: RestoreMode, confirm: Confirmed) -> RestoreSpec {
         let lost_sites = (!self.lost_sites.is_empty()).then(|| self.lost_sites.clone());
-        RestoreSpec { mode, confirm, lost_sites, revision: None, revision_epoch: None }
+        RestoreSpec { mode, confirm, lost_sites, revision: None, revision_epoch: None, earlier_users: None }
     }
 }
 
@@ -261,17 +281,22 @@ fn seconds(loss: &Loss) -> Option<u64> {
 
 fn describe(loss: &Loss, name: &str) -> String {
     let what = match (loss.mode, loss.saved) {
+        (RestoreMode::Survivors, _) if loss.is_complete => {
+            "will be recovered from the most recent data of its members. A majority has its data, so no acknowledged write is lost.".to_owned()
+        }
         (RestoreMode::Survivors, _) => format!(
-            "will be recovered from the most recent data of a surviving member: revision {} and everything after it in its log. Only \
-                 writes that reached none but the lost members are lost; there are none if this member was up to date.",
-            loss.seen
+            "will be recovered from the most recent data of a surviving member{}. Only writes that reached none but the lost \
+                 members are lost; there are none if this member was up to date.",
+            loss.seen.map(|seen| format!(": revision {seen} and everything after it in its log")).unwrap_or_default()
         ),
         (RestoreMode::Snapshot, Some((revision, at))) => format!(
-            "will be restored from the newest backup, revision {revision}, made {} ({} s ago). EVERYTHING WRITTEN AFTER THAT IS LOST: {} \
-                 revisions known here, and any that no reachable site has seen.",
+            "will be restored from the newest backup, revision {revision}, made {} ({} s ago). EVERYTHING WRITTEN AFTER THAT IS LOST: {}.",
             time(at),
             seconds(loss).unwrap_or_default(),
-            loss.revisions().unwrap_or_default()
+            loss.revisions().map_or_else(
+                || "the number of revisions is unknown".to_owned(),
+                |known| format!("{known} revisions known here, and any that no reachable site has seen")
+            )
         ),
         (RestoreMode::Snapshot, None) | (RestoreMode::Empty, _) => {
             "will start empty. ALL DATA ARE LOST.".to_owned()

@@ -153,7 +153,7 @@ pub(super) fn require_backups(status: &Status) -> Result<(), Failure> {
         let failure =
             Failure::message(Exit::Usage, format!("the agent keeps no backups of {}", full_name(status)));
         return Err(
-            failure.hint("remove spec.backup.localCopies: None at every site, or complete the adoption")
+            failure.hint("remove spec.backup.localCopies: None at every site; during an adoption, wait for the first new voter")
         );
     }
     Ok(())
@@ -193,7 +193,11 @@ async fn saved(client: &Client, status: &Status, timeout: Duration) -> Result<()
         }
         let mut problems =
             view.into_iter().flat_map(backup::reachable).filter_map(|(_, copies)| copies.problem());
-        if let Some(reason) = problems.find(|reason| reason.code == Code::BackupDiverged) {
+        let unreadable = || {
+            backup::restorable(view.filter(|view| !backup::holders(view, request, wanted).is_empty())?).err()
+        };
+        if let Some(reason) = problems.find(|reason| reason.code == Code::BackupDiverged).or_else(unreadable)
+        {
             return Err(
                 Failure::message(Exit::Unsafe, format!("not backed up: {reason}")).hint(reason.code.remedy())
             );

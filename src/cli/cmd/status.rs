@@ -83,7 +83,7 @@ fn render(all: &[Status], one: bool, output: Format) -> Result<String, Failure> 
         (Format::Json, all) => json::json(&all),
         (Format::Yaml, all) => json::yaml(&all),
         (Format::Table | Format::Wide, []) => {
-            Ok("no federations; put a FederatedEtcd file into the agent's manifest folder\n".to_owned())
+            Ok("no federations; create one with `quorate apply -f FILE`\n".to_owned())
         }
         (Format::Table | Format::Wide, [status]) => Ok(detail(status, wide)),
         (Format::Table | Format::Wide, all) => Ok(overview(all, wide) + &not_isolated(all)),
@@ -153,6 +153,17 @@ fn headline(status: &Status) -> String {
         }
         Health::Inactive => {
             format!("REMOVED: the spec no longer includes {}; its volumes are kept", status.observed_from)
+        }
+        Health::Hibernated
+            if let Some(key) = status.hibernated.as_ref().and_then(|one| one.needs_key.as_ref()) =>
+        {
+            let sealed = status.hibernated.as_ref().is_some_and(|one| one.sealed);
+            let state = if sealed {
+                "HIBERNATED: the backup has every write, and"
+            } else {
+                "HIBERNATED, NOT SEALED: keep the volumes; the backup"
+            };
+            format!("{state} needs the private key of {key}")
         }
         Health::Hibernated => match status.hibernated.as_ref().map(|hibernated| hibernated.revision) {
             Some(Some(revision)) => {
@@ -329,6 +340,11 @@ pub fn detail(status: &Status, wide: bool) -> String {
     if let Some(message) = status.isolation.as_ref().and_then(|isolation| isolation.message.as_ref()) {
         text.push_str(&field("isolation", message));
     }
+    text.extend(
+        status.restore.as_ref().map(|one| field("restore", &format!("{:?}: {}", one.phase, one.message))),
+    );
+    let is_shared = status.decision == "Done" && status.members.iter().any(|m| m.zone == "external");
+    text.extend(is_shared.then(|| field("adoption", "the old members stay; once their clients use the new ones (`quorate endpoints`), set spec.adopt.mode to Replace at every site")));
     text.push_str(&next(status));
     text.push_str(&past::warnings(status));
     text.push_str(&problems(status));
@@ -502,6 +518,7 @@ fn problems(status: &Status) -> String {
             ConditionType::Ready
                 | ConditionType::Quorate
                 | ConditionType::Progressing
+                | ConditionType::Restoring
                 | ConditionType::Degraded
         );
         // Without quorum there is nothing left to be at risk.

@@ -113,7 +113,7 @@ fn only(mut all: Vec<Status>) -> Result<Status, Failure> {
     match (all.pop(), all.as_slice()) {
         (Some(status), []) => Ok(status),
         (None, _) => Err(Failure::message(Exit::Usage, "this agent knows no federation")
-            .hint("put a FederatedEtcd file into its manifest folder")),
+            .hint("create one with `quorate apply -f FILE`")),
         (Some(last), others) => {
             let names: Vec<String> = others.iter().chain([&last]).map(full_name).collect();
             Err(Failure::message(Exit::Usage, "this command needs the name of one federation")
@@ -129,7 +129,7 @@ pub(super) fn full_name(status: &Status) -> String {
 fn unknown(wanted: &str, all: &[Status]) -> Failure {
     let names: Vec<String> = all.iter().map(full_name).collect();
     let hint = if names.is_empty() {
-        "it knows none; put a FederatedEtcd file into its manifest folder".to_owned()
+        "it knows none; create one with `quorate apply -f FILE`".to_owned()
     } else {
         format!("it knows {}", names.join(", "))
     };

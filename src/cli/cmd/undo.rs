@@ -175,7 +175,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         result = write_all(&etcd, plan.finish().map_err(unreadable)?, &mut report, !text).await;
         if text && report.writes() > 0 {
             print(&format!(
-                "written: {}\nto take this back, with all that clients have written there since: --revision {present} --delete-new\n",
+                "written: {}\nto take this back, and all that clients have written there since, replace the time in the command by: --revision {present} --delete-new\n",
                 report.summary()
             ));
         }

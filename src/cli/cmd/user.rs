@@ -239,7 +239,9 @@ async fn issue(etcd: &Etcd, asked: &Issue) -> Result<Listed, Failure> {
     })?;
     let existing = etcd.named(name, &etcd.site).await?.pop();
     let renews = existing.as_ref().is_some_and(|user| user.to_string() == present.username);
-    if !renews && !users::may_issue(etcd.authenticates, etcd.status.authentication) {
+    // The agents leave the authentication of an external etcd as it is, and its clients need credentials to move.
+    let is_adopted = etcd.status.members.iter().any(|member| member.zone == "external");
+    if !renews && !is_adopted && !users::may_issue(etcd.authenticates, etcd.status.authentication) {
         return Err(Failure::message(
             Exit::Unsafe,
             "etcd's authentication is off, so the user would have all rights",
@@ -296,11 +298,19 @@ fn check_folder(asked: &Issue, present: &Credentials, pki: &SitePki) -> Result<(
                 .iter()
                 .any(|file| asked.to.join(file).exists()))
     {
+        // An etcd that was made from the backups of another one has its users, with their passwords.
+        let is_copied = present.password.is_some()
+            && UserName::parse(&present.username).is_some_and(|user| user.name == *name);
+        let hint = if is_copied {
+            "name another folder; to keep the password, first copy the files username and password into it"
+        } else {
+            "name another folder"
+        };
         return Err(Failure::message(
             Exit::Usage,
             format!("{folder} has credentials of another user or etcd"),
         )
-        .hint("name another folder, or empty this one"));
+        .hint(hint));
     }
     Ok(())
 }
@@ -317,7 +327,7 @@ fn check_existing(
         let message =
             format!("{folder} has credentials of {}, but etcd has the user {user}", present.username);
         return Err(Failure::message(Exit::Usage, message).hint(format!(
-            "if a restore has brought back a deleted user, run `quorate user delete {name}`; else empty the folder"
+            "if a restore has brought back a deleted user, run `quorate user delete {name}`; else name another folder"
         )));
     }
     let message = if asked.password != (user.login == Login::Password) {

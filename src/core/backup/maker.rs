@@ -1,4 +1,4 @@
-//! Which site makes the backups while that of the leader does not (docs/design/backup.md).
+//! Which site makes the backups while that of the leader does not (docs/internals/backup.md).
 
 use crate::federation::observed::SiteObservation;
 use crate::federation::view::{MemberView, View};
@@ -20,8 +20,11 @@ pub fn fails(site: &SiteObservation) -> bool {
 /// all before it fail. Those keep trying, so that a cause that is the same everywhere does not pass the work around.
 /// `view` is the one that the witnesses have seen.
 pub fn stand_in(view: &View) -> Option<&Slot> {
-    let first = view.member(view.leader?).filter(|leader| !leader.external())?.site()?;
-    if *first == view.me || !view.reachable(first).map_or_else(|| view.is_away(first), fails) {
+    let leader = view.member(view.leader?)?;
+    // An external member is never backed up, and may lead for as long as an adoption waits for the clients.
+    let first = if leader.external() { None } else { Some(leader.site()?) };
+    let works = |site| !view.reachable(site).map_or_else(|| view.is_away(site), fails);
+    if first.is_some_and(|first| *first == view.me || works(first)) {
         return None;
     }
     // The last comparison counts, however old it is.
@@ -31,7 +34,7 @@ pub fn stand_in(view: &View) -> Option<&Slot> {
     let able = view.voters().filter(|m| m.liveness.alive() && m.ready && !m.external() && !differs(m));
     let willing = |slot: &&Slot| {
         let tries = |site: &SiteObservation| site.backup.is_some() && (site.site == view.me || !fails(site));
-        slot.site != *first && view.reachable(&slot.site).is_some_and(tries)
+        Some(&slot.site) != first && view.reachable(&slot.site).is_some_and(tries)
     };
     able.filter_map(|m| m.slot.as_ref()).filter(willing).min().filter(|slot| slot.site == view.me)
 }

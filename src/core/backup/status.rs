@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::job::SITES;
-use super::{Copies, Moving, Wanted, maker};
+use super::{Copies, MissingKey, Moving, Wanted, maker};
 use crate::federation::status::{BackupStatus, UnreachableBackup};
 use crate::federation::view::{SiteView, View};
 use crate::id::{Revision, SiteName};
@@ -66,6 +66,7 @@ pub fn restores(view: &View, revision: Revision) -> bool {
     let newest = newest(view).map(|copies| &copies.chain);
     let diverged = reachable(view).any(|(_, copies)| copies.diverged());
     !diverged
+        && restorable(view).is_ok()
         && counted(view)
             .any(|(_, copies)| !copies.partial && Some(&copies.chain) == newest && copies.last >= revision)
 }
@@ -102,7 +103,8 @@ pub fn holders(view: &View, request: u64, revision: Revision) -> Vec<(&SiteName,
 pub fn fulfilled(view: &View, request: u64, revision: Revision) -> Option<Vec<String>> {
     let sites: BTreeSet<_> =
         holders(view, request, revision).iter().map(|(site, _)| site.to_string()).collect();
-    (sites.len() >= view.sites.len().clamp(1, SITES)).then(|| sites.into_iter().collect())
+    (sites.len() >= view.sites.len().clamp(1, SITES) && restorable(view).is_ok())
+        .then(|| sites.into_iter().collect())
 }
 
 impl BackupStatus {
@@ -202,28 +204,40 @@ pub fn ready(view: &View, every_s: Option<u64>) -> Result<String, Reason> {
             Some(nodes) => format!("{site} on {volumes} volumes, but only {nodes} nodes"),
         },
     });
-    Ok(format!("backups lie at {}{}", names.collect::<Vec<_>>().join(", "), keys(view, &holders)?))
+    restorable(view)?;
+    Ok(format!("backups lie at {}{}", names.collect::<Vec<_>>().join(", "), keys(&holders)))
 }
 
-/// Names the sites that lack a private key. A restore needs it at one site with a member.
-fn keys(view: &View, holders: &[(&SiteName, &Copies)]) -> Result<String, Reason> {
-    let lacking: Vec<_> =
-        holders.iter().filter_map(|(site, copies)| Some((*site, copies.missing_key.as_ref()?))).collect();
-    let restores = |(site, copies): &(&SiteName, &Copies)| {
-        copies.missing_key.as_ref().is_none_or(|key| !key.newest || !key.expected)
-            && (view.members.is_empty() || view.members.iter().any(|member| member.site() == Some(site)))
+/// The key of the newest backup, if no site with a member has it.
+pub fn missing_key(view: &View) -> Option<(&SiteName, &MissingKey)> {
+    let lacks = |(site, copies): (_, &'_ Copies)| {
+        copies.missing_key.as_ref().is_some_and(|key| key.newest).then_some(site)
     };
-    if let Some((site, key)) = lacking.iter().find(|(_, key)| key.newest && key.expected)
-        && !holders.iter().any(restores)
-    {
-        return Err(Reason::new(Code::BackupKeyMissing).site(site).detail(key.text.clone()));
-    }
-    let notes = lacking.iter().map(|(site, key)| {
-        format!(
-            "; {site} cannot read {} without the private key of {}",
-            if key.newest { "them" } else { "older ones" },
-            key.text
-        )
-    });
-    Ok(notes.collect::<Vec<_>>().concat())
+    let hosts =
+        |site| view.members.is_empty() || view.members.iter().any(|member| member.site() == Some(site));
+    let chain = &newest(view)?.chain;
+    let holders = || counted(view).filter(|(_, copies)| copies.chain == *chain);
+    let (site, copies) = holders().find(|holder| lacks(*holder).is_some())?;
+    holders()
+        .all(|holder| lacks(holder).is_some() || !hosts(holder.0))
+        .then_some((site, copies.missing_key.as_deref()?))
+}
+
+/// Whether the newest backup could be restored, for everything that relies on one (rule I30). A key that the spec does
+/// not name is kept elsewhere on purpose.
+pub fn restorable(view: &View) -> Result<(), Reason> {
+    let missing = missing_key(view).filter(|(_, key)| key.expected);
+    missing.map_or(Ok(()), |(site, key)| {
+        Err(Reason::new(Code::BackupKeyMissing).site(site).detail(key.text.clone()))
+    })
+}
+
+/// Names the sites that lack a private key.
+fn keys(holders: &[(&SiteName, &Copies)]) -> String {
+    let note = |(site, copies): &(&SiteName, &Copies)| {
+        let key = copies.missing_key.as_ref()?;
+        let files = if key.newest { "them" } else { "older ones" };
+        Some(format!("; {site} cannot read {files} without the private key of {}", key.text))
+    };
+    holders.iter().filter_map(note).collect()
 }

@@ -1,5 +1,5 @@
 //! All decisions of one agent for one federation, as a state machine without IO. The agent and the simulator drive this
-//! same code (docs/contributing/architecture.md):
+//! same code (docs/internals/architecture.md):
 //!
 //! 1. [`Controller::take`] remembers an [`Input`].
 //! 2. [`Controller::turn`] runs [`STEPS`] until one needs a durable write, and returns what is to be done.

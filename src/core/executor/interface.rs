@@ -39,7 +39,7 @@ pub enum Call {
 pub enum CallResult {
     /// etcd reported success.
     Done,
-    /// etcd refused before it proposed anything: definite, whatever the code (docs/design/etcd.md).
+    /// etcd refused before it proposed anything: definite, whatever the code (docs/internals/etcd.md).
     Refused(String),
     /// Timeout, cancellation or transport error: the outcome is unknown.
     Unknown,

@@ -1,4 +1,4 @@
-//! One step from decision to resolution, as a state machine without IO (docs/design/agreement.md, rules I8 and I14).
+//! One step from decision to resolution, as a state machine without IO (docs/internals/agreement.md, rules I8 and I14).
 //!
 //! The agent and the simulator drive the same machine: they execute the [`Effect`] that it returns and pass back the
 //! [`Answer`]. A crash is simply a dropped machine: everything that must survive is in the records.

@@ -93,6 +93,9 @@ pub struct Staged {
     pub spec: Digest,
     /// The data, or why they cannot be had.
     pub result: Result<StagedData, SmolStr>,
+    /// Why a member at that site could not run them. An older agent reads its text in `result`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfit: Option<Reason>,
 }
 
 /// Verified data for a seed.
@@ -104,7 +107,25 @@ pub struct StagedData {
     pub reach: (Epoch, Revision),
     /// Their revision, time and place, for people.
     pub text: SmolStr,
+    /// What they need; none from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needs: Option<Needs>,
+    /// The later full snapshot whose users and roles they have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub users: Option<Full>,
 }
+
+/// What data need of the etcd that starts with them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Needs {
+    /// The oldest minor that reads them; none for any.
+    pub minor: Option<u16>,
+    /// The size of their database in bytes.
+    pub size: u64,
+}
+
+/// A full snapshot, in the order of time: its epoch, its revision, its time in seconds since 1970, and its id.
+pub type Full = (Epoch, Revision, u64, SmolStr);
 
 /// A private key that a site lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

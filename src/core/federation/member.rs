@@ -9,7 +9,7 @@ use crate::id::{
 };
 use crate::reason::Reason;
 
-/// The state of an incarnation of a data directory (docs/design/rules.md). The order matters: `< Removing` is compared.
+/// The state of an incarnation of a data directory (docs/internals/rules.md). The order matters: `< Removing` is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum IncarnationState {
     /// It has a uuid; nothing else exists.
@@ -96,7 +96,7 @@ pub struct OutsideMark {
     pub mark: Mark,
 }
 
-/// Recoverable data of a member that never runs again, in the archive of its slot (docs/design/agreement.md).
+/// Recoverable data of a member that never runs again, in the archive of its slot (docs/internals/agreement.md).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Left {

@@ -393,7 +393,7 @@ pub struct DataCheck {
     pub other: Option<u32>,
 }
 
-/// The part of an agent's durable record that other agents need (docs/design/agreement.md).
+/// The part of an agent's durable record that other agents need (docs/internals/agreement.md).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordSummary {
     /// The federation that this site is bound to.
@@ -527,6 +527,12 @@ pub struct SiteObservation {
     /// Data of former local members, once a recovery from survivors is requested and none of them runs any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Vec<Left>>,
+    /// The restore that its spec requests, until it has voted for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Box<Requested>>,
+    /// The members of its epoch that it has stopped permanently for a restore. Their data are kept.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fenced: Vec<MemberId>,
     /// The nodes on which its members run, if the site has several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Placed>,
@@ -551,6 +557,17 @@ pub struct SiteObservation {
     /// The clients that its members admit; none from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admission: Option<Box<Admission>>,
+}
+
+/// A restore that the spec of a site requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requested {
+    /// The epoch that it begins.
+    pub epoch: Epoch,
+    /// The revision of a rollback.
+    pub revision: Option<u64>,
+    /// The sites that need the same spec.
+    pub sites: Vec<SiteName>,
 }
 
 /// The exit of a member with the options of a spec.
@@ -594,7 +611,7 @@ pub struct Placed {
 }
 
 /// Where other sites reach the peer port of a member, if its peer URL alone does not lead there
-/// (docs/design/networking.md).
+/// (docs/internals/networking.md).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberEndpoint {
     /// The slot. Only the site that hosts it may publish its addresses.
@@ -684,6 +701,8 @@ impl SiteObservation {
             endpoints: Vec::new(),
             backup: None,
             left: None,
+            restore: None,
+            fenced: Vec::new(),
             nodes: Vec::new(),
             installed: None,
             reclaims: Vec::new(),

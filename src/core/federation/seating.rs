@@ -1,6 +1,6 @@
 //! Which ordinal a desired member gets if the site already has members. A spec names zones, and a member permanently
 //! keeps its address, which contains its ordinal: a voter that should be in another zone needs another ordinal than the
-//! one that it replaces (docs/design/rules.md, replace live).
+//! one that it replaces (docs/internals/rules.md, replace live).
 
 use crate::id::Slot;
 

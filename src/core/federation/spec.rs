@@ -271,7 +271,7 @@ pub struct BootstrapSpec {
     pub from: Option<Box<BootstrapSource>>,
 }
 
-/// An existing etcd cluster that quorate did not create and that it adopts (docs/how-to/adopt.md).
+/// An existing etcd cluster that quorate did not create and that it adopts (docs/operate/adopt.md).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdoptSpec {
@@ -408,6 +408,9 @@ pub struct RestoreSpec {
     /// The epoch of that revision. Absent: the latest one that has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision_epoch: Option<u64>,
+    /// A rollback also takes users and roles back. Absent: they stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_users: Option<bool>,
 }
 
 impl RestoreSpec {

@@ -155,6 +155,56 @@ pub struct HibernatedStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "int64"))]
     pub revision: Option<u64>,
+    /// The public key of that backup, if no site has its private key. The volumes do not need it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needs_key: Option<String>,
+}
+
+/// How far a restore is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestorePhase {
+    /// Some sites have its lines, and others lack them.
+    #[default]
+    Requested,
+    /// All sites have them, and the data are built and checked.
+    Staging,
+    /// A site could start with the data.
+    Staged,
+    /// Old members are stopped permanently.
+    MembersStopped,
+    /// The sites have voted, and the first member starts.
+    Seeding,
+    /// The first member serves, and the others join it.
+    Growing,
+    /// The members match the spec.
+    Finished,
+    /// Old members are stopped permanently, and the lines are gone.
+    Interrupted,
+    /// It has happened without this site.
+    Missed,
+}
+
+/// A recovery or a rollback.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RestoreStatus {
+    /// Requested, Staging, Staged, MembersStopped, Seeding, Growing or Finished. Interrupted: members were stopped, and
+    /// `spec.restore` is gone. Missed: the other sites have restored without this one.
+    #[schemars(with = "String")]
+    pub phase: RestorePhase,
+    /// The epoch that it begins.
+    #[schemars(extend("format" = "int64"))]
+    pub epoch: u64,
+    /// The revision of a rollback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "int64"))]
+    pub revision: Option<u64>,
+    /// The sites that need its lines, and are not known to have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub missing_at: Vec<String>,
+    /// What has happened, and the ways on.
+    pub message: String,
 }
 
 /// Planned work.

@@ -1,5 +1,5 @@
 //! What one agent remembers over time, and the view that follows from it. Pure: the caller passes the time, in
-//! milliseconds of its own monotonic clock (docs/design/rules.md).
+//! milliseconds of its own monotonic clock (docs/internals/rules.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -18,7 +18,7 @@ use crate::membership::placement::Cause;
 use crate::reason::{Code, Reason};
 use crate::timing::Timing;
 
-/// Whether a member is alive, by proof (docs/design/rules.md).
+/// Whether a member is alive, by proof (docs/internals/rules.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Liveness {
     /// All conditions for alive were observed.

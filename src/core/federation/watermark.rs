@@ -1,5 +1,5 @@
 //! Which high-water mark is written, and when, by a supervisor and by its agent
-//! (docs/design/agreement.md).
+//! (docs/internals/agreement.md).
 
 use crate::federation::member::Mark;
 use crate::id::Term;

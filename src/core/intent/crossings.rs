@@ -1,4 +1,4 @@
-//! Concurrent, repeated and late proposals: each history once broke a rule of docs/design/agreement.md.
+//! Concurrent, repeated and late proposals: each history once broke a rule of docs/internals/agreement.md.
 
 use crate::federation::change::Change::{Promote, Remove};
 use crate::federation::layout::default_zone;

@@ -1,4 +1,4 @@
-//! Intents: the numbered steps that agents acknowledge durably before they are sent (docs/design/agreement.md).
+//! Intents: the numbered steps that agents acknowledge durably before they are sent (docs/internals/agreement.md).
 
 #[cfg(test)]
 pub(crate) mod crossings;
@@ -82,7 +82,7 @@ impl fmt::Display for IntentKind {
     }
 }
 
-/// The operation that a step belongs to (docs/design/rules.md).
+/// The operation that a step belongs to (docs/internals/rules.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationKind {
     /// More voters.

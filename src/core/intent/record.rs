@@ -1,4 +1,4 @@
-//! The durable record of one agent for one federation, and how it answers proposals (docs/design/agreement.md).
+//! The durable record of one agent for one federation, and how it answers proposals (docs/internals/agreement.md).
 //!
 //! Every function here returns the record that must be persisted *before* the answer is sent.
 

@@ -1,4 +1,4 @@
-//! How a pending intent is resolved (docs/design/agreement.md). Pure; before it asks, the executor has waited one
+//! How a pending intent is resolved (docs/internals/agreement.md). Pure; before it asks, the executor has waited one
 //! request timeout and read the linearizable list.
 
 use std::sync::Arc;

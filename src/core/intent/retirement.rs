@@ -1,4 +1,4 @@
-//! Removal of a site from the spec (docs/design/agreement.md): which sites participate, which once did, and how those
+//! Removal of a site from the spec (docs/internals/agreement.md): which sites participate, which once did, and how those
 //! are informed. A removed site serves until its member is removed; then nothing of it runs, and its volume stays.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which spec the sites agree on, counted over the CRs of the reachable sites (docs/design/agreement.md).
+//! Which spec the sites agree on, counted over the CRs of the reachable sites (docs/internals/agreement.md).
 
 use crate::federation::view::{Desired, SiteView, View};
 use crate::id::Digest;

@@ -1,4 +1,4 @@
-//! Hibernation (docs/how-to/hibernate.md): when members may be stopped, and whether the last backup has every write.
+//! Hibernation (docs/operate/hibernate.md): when members may be stopped, and whether the last backup has every write.
 //!
 //! The followers stop first. The leader then has no quorum and acknowledges nothing more, so a backup of it is complete.
 
@@ -32,6 +32,7 @@ pub fn gate(view: &View, desired: &Desired) -> Result<(), Reason> {
     if desired.adopts.is_some() {
         return Err(Reason::new(Code::AdoptUnfinished).maybe_site(desired.adopts.as_ref()));
     }
+    backup::restorable(view)?;
     let up_to_date =
         view.voters().count() == desired.slots.len() && safety::leaving(view, desired).next().is_none();
     token::nothing_in_flight(view, !up_to_date || desired.pending.is_some())
@@ -41,7 +42,9 @@ pub fn gate(view: &View, desired: &Desired) -> Result<(), Reason> {
 pub fn held(view: &View, desired: &Desired, wanted: Wanted) -> bool {
     let holders = backup::holders(view, wanted.request, wanted.any);
     let verified = holders.iter().filter(|(_, copies)| copies.verified);
-    verified.count() >= desired.slots.iter().map(|slot| &slot.site).collect::<BTreeSet<_>>().len().min(2)
+    backup::restorable(view).is_ok()
+        && verified.count()
+            >= desired.slots.iter().map(|slot| &slot.site).collect::<BTreeSet<_>>().len().min(2)
 }
 
 /// How far the log of a stopped voter has to be when it starts again (rule I20), given the known ends of all logs.

@@ -14,6 +14,8 @@ use crate::reason::Code;
 
 /// How long a disk has to be slow.
 pub const DISK_MS: u64 = 30_000;
+/// Syncs are measured every ten seconds, so a break that is shorter than this says nothing about a disk.
+const BREAK_MS: u64 = 5_000;
 /// A disk is slow if a sync takes longer than this, and so many times as long as on another one.
 pub(crate) const SLOW_MS: u32 = 50;
 const SLOW_TIMES: u32 = 5;
@@ -214,6 +216,8 @@ pub enum Placement {
 #[derive(Debug, Default)]
 pub struct Hysteresis {
     since: Lasting<Move>,
+    /// Those of them that the last judgements have not confirmed.
+    unnamed: Lasting<Move>,
     moves: u32,
 }
 
@@ -224,7 +228,12 @@ impl Hysteresis {
         if std::mem::replace(&mut self.moves, moves) < moves {
             self.since = Lasting::default();
         }
-        self.since.note(now_ms, better.iter().copied());
+        // A leader with a slow disk misses probes. Then it looks absent for a moment, or worse for a more important cause.
+        let is_named = |disk: &Move| better.iter().any(|one| one.to == disk.to && one.cause <= Cause::Disk);
+        self.unnamed.note(now_ms, self.since.held(0, now_ms).filter(|one| !is_named(one)).copied());
+        let goes_on = |one: &&Move| one.cause == Cause::Disk && self.unnamed.ms(one, now_ms) < Some(BREAK_MS);
+        let all: Vec<_> = better.iter().chain(self.since.held(0, now_ms).filter(goes_on)).copied().collect();
+        self.since.note(now_ms, all);
         let wait_ms = |one: &Move| one.cause.wait_ms(after_ms, moves);
         let due = better.iter().find(|one| self.since.ms(one, now_ms) >= Some(wait_ms(one)));
         let waits = || better.first().map(|one| Placement::Waits(*one, wait_ms(one)));

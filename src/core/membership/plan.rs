@@ -239,7 +239,7 @@ fn arithmetic_after(view: &View, kind: &StepKind) -> crate::membership::quorum::
 }
 
 /// A changed spec becomes effective when the sites of a quorum of the voters and more than half of the new spec's sites
-/// hold it (docs/design/agreement.md). It comes first, since all other steps must follow the effective spec.
+/// hold it (docs/internals/agreement.md). It comes first, since all other steps must follow the effective spec.
 fn activation(view: &View, desired: &Desired) -> Option<Decision> {
     if let Some(pending) = &desired.pending {
         return Some(activate(view, desired, pending));
@@ -538,7 +538,7 @@ fn fill(view: &View, desired: &Desired, n: usize, extra: Option<&MemberView>) ->
         };
         return hand_over_to_restart(view, desired).unwrap_or(Goal::Wait(reason));
     }
-    // Unless q(n + 1) voters are connected etcd refuses every add (docs/design/etcd.md): trying would use up numbers.
+    // Unless q(n + 1) voters are connected etcd refuses every add (docs/internals/etcd.md): trying would use up numbers.
     if n > 1 && arithmetic(view).alive < quorum(n + 1) {
         return view
             .voters()

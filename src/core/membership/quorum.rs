@@ -1,4 +1,4 @@
-//! Quorum arithmetic by member, zone and site (docs/design/rules.md).
+//! Quorum arithmetic by member, zone and site (docs/internals/rules.md).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! One function per rule of docs/design/rules.md that concerns a planned step. Each returns `Ok`, or a reason with the
+//! One function per rule of docs/internals/rules.md that concerns a planned step. Each returns `Ok`, or a reason with the
 //! rule, the member and the site that block it.
 //!
 //! Rules that guard something else live where that is decided: I5 in [`crate::identity`], I7 in [`crate::ballot`],
@@ -20,7 +20,7 @@ use crate::reason::{Code, Reason, Rule};
 use crate::timing::MAX_VOTER_RTT_MS;
 
 /// Rule I6: etcd salts member ids with whole seconds, so a URL must stay unused for more than one second between
-/// removal and addition, or the new member gets the removed id (docs/design/etcd.md).
+/// removal and addition, or the new member gets the removed id (docs/internals/etcd.md).
 pub const URL_REST_MS: u64 = 1_100;
 
 /// Rule I9: this many good samples in a row, over at least [`PROVEN_MS`].
@@ -669,7 +669,7 @@ pub fn i17_backup_first(p: Proposed<'_>) -> Verdict {
     };
     let leader = p.view.leader.and_then(|id| p.view.member(id));
     match (backup::age_s(p.view), leader.filter(|leader| leader.external())) {
-        (Some(age), _) if age <= limit => Ok(()),
+        (Some(age), _) if age <= limit => backup::restorable(p.view),
         // Only the agent of the leader takes backups.
         (_, Some(leader)) if p.view.voters().any(|m| wanted(p.desired, m) && may_lead(m)) => {
             Err(about(Code::LeaderInTheWay, leader))

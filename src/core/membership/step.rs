@@ -108,7 +108,7 @@ impl fmt::Display for StepKind {
 pub struct Step {
     /// What it does.
     pub kind: StepKind,
-    /// The operation that it belongs to (docs/design/rules.md).
+    /// The operation that it belongs to (docs/internals/rules.md).
     pub operation: Operation,
     /// Now.
     pub before: Arithmetic,

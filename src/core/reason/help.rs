@@ -153,7 +153,12 @@ impl Code {
                 "nothing is stopped and nothing is restored; the conditions are checked continuously"
             }
             Self::RestoreRunning => "etcd starts when that is done, and the other members join it",
-            Self::RestoreUnfinished | Self::BackupNewer => "no etcd is started for this federation",
+            Self::RestoreUnfinished => "no etcd is started for this federation",
+            Self::BackupNewer | Self::RestoreTooLarge | Self::NoRoomToRestore | Self::RestoreRequested => {
+                "no member is stopped or started for the restore"
+            }
+            Self::RestoreInterrupted => "it starts no stopped member again, and deletes no data",
+            Self::RestoreMissed => "this site takes no part in the restored etcd",
             Self::Stale | Self::IntentConflict => {
                 "the message is rejected; the executor reads all records and numbers again"
             }
@@ -350,6 +355,11 @@ impl Code {
             | Self::RestoreOther
             | Self::RestoreRunning
             | Self::BackupNewer
+            | Self::RestoreTooLarge
+            | Self::NoRoomToRestore
+            | Self::RestoreRequested
+            | Self::RestoreInterrupted
+            | Self::RestoreMissed
             | Self::RestoreOutdated
             | Self::RestoreUnfinished => Some("quorum-lost"),
             Self::QuorumAtRisk | Self::VotersOnOneNode => Some("no-margin"),
@@ -531,6 +541,11 @@ impl Code {
             | Self::RestoreOther
             | Self::RestoreRunning
             | Self::BackupNewer
+            | Self::RestoreTooLarge
+            | Self::NoRoomToRestore
+            | Self::RestoreRequested
+            | Self::RestoreInterrupted
+            | Self::RestoreMissed
             | Self::RestoreOutdated
             | Self::RestoreUnfinished
             | Self::QuorumAtRisk

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An invariant of docs/design/rules.md.
+/// An invariant of docs/internals/rules.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names are the rule numbers; `title` says what they mean")]
 pub enum Rule {
@@ -32,11 +32,12 @@ pub enum Rule {
     I22,
     I27,
     I28,
+    I30,
 }
 
 impl Rule {
     /// Every rule, in order.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -61,6 +62,7 @@ impl Rule {
         Self::I22,
         Self::I27,
         Self::I28,
+        Self::I30,
     ];
 
     /// The rule in a few words.
@@ -94,6 +96,7 @@ impl Rule {
             }
             Self::I27 => "leadership moves to a voter that has been strictly better for a while",
             Self::I28 => "a stuck etcd is restarted before a recovery is considered",
+            Self::I30 => "no member is stopped for a restore before its replacement is proven",
         }
     }
 }

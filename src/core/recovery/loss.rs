@@ -1,12 +1,13 @@
 //! Which data `quorate recover` proposes to start with, and what is lost with them. Pure.
 
 use crate::backup::{Copies, Earlier};
-use crate::condition::{ConditionStatus, ConditionType, Status, names};
+use crate::condition::{ConditionType, RestorePhase, Status, names};
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::{LocalMember, SiteObservation};
 use crate::federation::spec::RestoreMode;
 use crate::federation::view::SiteView;
 use crate::id::{Confirmed, Revision, SiteName};
+use crate::reason::Code;
 
 /// Why no recovery is proposed.
 #[derive(Debug, thiserror::Error)]
@@ -25,8 +26,10 @@ pub struct Loss {
     pub mode: RestoreMode,
     /// The uid and the epoch that the operator confirms.
     pub confirm: Confirmed,
-    /// The newest revision that any reachable site has seen.
-    pub seen: Revision,
+    /// The newest revision that a member has reported; none if no member answers.
+    pub seen: Option<Revision>,
+    /// A majority of the voters has its data, so that no acknowledged write is lost with them.
+    pub is_complete: bool,
     /// Up to which revision there is a backup, and when it was made.
     pub saved: Option<(Revision, u64)>,
 }
@@ -41,7 +44,15 @@ pub fn surviving_majority(status: &Status, sites: &[&SiteObservation]) -> Option
     (whole >= status.possible_quorum()).then_some(whole)
 }
 
-fn no_start_would_do(status: &Status, sites: &[&SiteObservation], name: &str) -> Result<(), Refusal> {
+fn nothing_else_would_do(status: &Status, sites: &[&SiteObservation], name: &str) -> Result<(), Refusal> {
+    if status.holds(ConditionType::Quorate) {
+        let hint = "--at or --revision rolls it back, --epoch with the present epoch restores its newest backup, and `quorate undo` brings back single keys";
+        return Err(Refusal { text: format!("not recovered: {name} has quorum"), hint });
+    }
+    if status.restore.as_ref().is_some_and(|restore| restore.phase == RestorePhase::Missed) {
+        let text = format!("not recovered: the other sites have restored {name}");
+        return Err(Refusal { text, hint: Code::RestoreMissed.remedy() });
+    }
     let Some(whole) = surviving_majority(status, sites) else { return Ok(()) };
     let text =
         format!("not recovered (rule I28): {whole} voters of {name} have their data, which is a majority");
@@ -71,20 +82,11 @@ impl Loss {
     ) -> Result<Self, Refusal> {
         let refused = |text: String, hint| Err(Refusal { text, hint });
         let name = format!("{}/{}", status.namespace, status.name);
-        let quorate = |c: &crate::condition::Condition| {
-            c.kind == ConditionType::Quorate && c.status == ConditionStatus::True
-        };
         let copies = || sites.iter().filter_map(|site| site.backup.as_ref());
         // An etcd that lacks the state of its own backups has lost writes, however well it runs.
         let diverged = copies().any(Copies::diverged);
-        if status.conditions.iter().any(quorate) && !diverged {
-            return refused(
-                format!("not recovered: {name} has quorum"),
-                "--at or --revision rolls it back, and `quorate undo` brings back single keys",
-            );
-        }
         if !diverged {
-            no_start_would_do(status, sites, &name)?;
+            nothing_else_would_do(status, sites, &name)?;
         }
         let newest = earlier.iter().max_by_key(|found| (found.deleted_at.is_none(), found.saved_at));
         let Some(uid) = status.uid.or_else(|| Some(newest?.uid)) else {
@@ -108,6 +110,11 @@ impl Loss {
         };
         let most_recent = left().filter_map(|member| Some(member.status.as_ref()?.revision)).max();
         let lost = members().filter(|member| member.state == IncarnationState::Lost).count();
+        let current =
+            || sites.iter().filter(|site| answers(status, &site.site) && site.record.epoch == status.epoch);
+        let fenced: usize = current().map(|site| site.fenced.len()).sum();
+        let is_complete =
+            fenced + current().map(|site| super::survivors(site)).sum::<usize>() >= status.possible_quorum();
         let mode = match (from, most_recent, saved) {
             (Some(RestoreMode::Empty), ..) => RestoreMode::Empty,
             (Some(RestoreMode::Snapshot), ..) => RestoreMode::Snapshot,
@@ -119,9 +126,29 @@ impl Loss {
                     "choose: --from snapshot goes back to the backups, --from survivors keeps what etcd has now",
                 );
             }
+            // They were stopped for a restore while they served, and no backup can be newer than their logs.
+            (None | Some(RestoreMode::Survivors), ..)
+                if fenced > 0 && (is_complete || from.is_some() || saved.is_none()) =>
+            {
+                RestoreMode::Survivors
+            }
+            (None, _, Some((saved, _))) if fenced > 0 && most_recent < Some(saved) => {
+                return refused(
+                    format!(
+                        "members of {name} were stopped for a restore: whether their data are newer than the newest backup (revision {saved}) is unknown"
+                    ),
+                    "choose: --from survivors, --from snapshot",
+                );
+            }
             (None, ..) if left().next().is_none() => RestoreMode::Snapshot,
             // A member that was unreachable for days has older data than the backups.
             (None, Some(most_recent), Some((saved, _))) if most_recent < saved => RestoreMode::Snapshot,
+            (None, None, Some(_)) if status.hibernated.is_some() => {
+                return refused(
+                    format!("not recovered: {name} is hibernated"),
+                    "remove spec.hibernate, or choose: --from survivors, --from snapshot",
+                );
+            }
             (None, None, Some((saved, _))) => {
                 let silent = left().map(|member| member.slot.to_string()).collect::<Vec<_>>().join(", ");
                 return refused(
@@ -147,16 +174,16 @@ impl Loss {
                 "start the agent of a site that does, or name the bucket in spec.backup.store; if no backups were made, --from nothing starts it empty",
             );
         }
-        let seen =
-            members().filter_map(|member| Some(member.status.as_ref()?.revision)).max().unwrap_or_default();
+        let seen = members().filter_map(|member| Some(member.status.as_ref()?.revision)).max();
         let confirm = Confirmed { uid, epoch: epoch.next() };
-        Ok(Self { mode, confirm, seen, saved })
+        Ok(Self { mode, confirm, seen, is_complete, saved })
     }
 
-    /// How many revisions that reachable sites have seen are lost with a backup.
+    /// How many revisions that reachable sites have seen are lost with a backup. None if they have seen no later
+    /// one: the lost members may have.
     pub fn revisions(&self) -> Option<i64> {
         let (saved, _) = self.saved.filter(|_| self.mode == RestoreMode::Snapshot)?;
-        Some((self.seen.0 - saved.0).max(0))
+        Some(self.seen?.0 - saved.0).filter(|more| *more > 0)
     }
 }
 

@@ -147,7 +147,7 @@ impl World {
         let data = StagedData { reach: (Epoch(1), Revision(revision)), ..StagedData::default() };
         for site in &mut self.observations {
             site.backup.get_or_insert_default().staged =
-                Some(Box::new(Staged { spec: self.digest, result: Ok(data.clone()) }));
+                Some(Box::new(Staged { spec: self.digest, result: Ok(data.clone()), unfit: None }));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Space (docs/how-to/space.md): which voter is defragmented next, and whether another quota fits. Nothing of it is
+//! Space (docs/operate/space.md): which voter is defragmented next, and whether another quota fits. Nothing of it is
 //! stored: every agent derives the same from the view, and each restart takes the token of [`super::token`].
 
 use super::{token, window};
@@ -16,7 +16,7 @@ const REST_S: u64 = 86_400;
 /// Time between two defragmentations of a member whose database is near the quota.
 const FULL_REST_S: u64 = 3_600;
 /// Free space beside the copy, for two files of the log: 128 MiB.
-const LOG: u64 = 134_217_728;
+pub(crate) const LOG: u64 = 134_217_728;
 
 /// The NOSPACE alarms.
 pub fn alarms(view: &View) -> impl Iterator<Item = &Alarm> {

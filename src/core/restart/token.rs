@@ -1,5 +1,5 @@
 //! Whether a running voter may be restarted now: one at a time in the whole federation, under the margin rule
-//! (docs/design/rules.md), the leader last and after it has handed leadership over (rule I10).
+//! (docs/internals/rules.md), the leader last and after it has handed leadership over (rule I10).
 //!
 //! The executor grants a token; its holder restarts its member. Tokens are not persisted: a new executor waits for as
 //! long as a forgotten token could be valid, unless its predecessor has handed over on purpose (`handover.rs`).

@@ -1,4 +1,4 @@
-//! Changes of etcd's version (docs/how-to/upgrade-etcd.md): whether one may go on, and with which member. Nothing of it
+//! Changes of etcd's version (docs/operate/upgrade-etcd.md): whether one may go on, and with which member. Nothing of it
 //! is stored: every agent derives the same from the view, and each restart takes the token of [`super::token`].
 
 use smol_str::SmolStr;
@@ -134,6 +134,7 @@ fn gate(view: &View, desired: &Desired, first: &MemberView) -> Result<Move, Reas
         if age > limit {
             return Err(Reason::new(Code::BackupTooOld).numbers(age, limit));
         }
+        backup::restorable(view)?;
     }
     if desired.update.pause {
         return Err(about(Code::UpdatePaused, first));

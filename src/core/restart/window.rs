@@ -1,4 +1,4 @@
-//! Maintenance windows (docs/how-to/maintenance-windows.md). Work becomes due by the state of the members; a window
+//! Maintenance windows (docs/operate/maintenance-windows.md). Work becomes due by the state of the members; a window
 //! only permits it.
 
 use super::space;

@@ -1,5 +1,5 @@
 //! `quorate gateway`: one port for the agent and all members of a site. It routes by the name in the TLS handshake and
-//! has no key. Its routes are Services, so it needs no agent (docs/how-to/network.md).
+//! has no key. Its routes are Services, so it needs no agent (docs/operate/network.md).
 
 mod connection;
 mod retire;

@@ -1,4 +1,4 @@
-//! Determines the addresses at which other sites reach the local members. Pure (docs/design/networking.md).
+//! Determines the addresses at which other sites reach the local members. Pure (docs/internals/networking.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

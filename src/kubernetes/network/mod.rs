@@ -1,4 +1,4 @@
-//! How members reach each other across sites, and how applications reach members (docs/design/networking.md).
+//! How members reach each other across sites, and how applications reach members (docs/internals/networking.md).
 
 pub mod entrance;
 pub(crate) mod exposure;

@@ -1,4 +1,4 @@
-//! The disruption budgets: a node drain evicts no member until the federation can tolerate it (docs/design/rules.md).
+//! The disruption budgets: a node drain evicts no member until the federation can tolerate it (docs/internals/rules.md).
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;

@@ -37,7 +37,7 @@ pub(super) fn cluster_ip(selector: BTreeMap<String, String>, ports: Vec<ServiceP
 }
 
 /// The Service of a local member: the host of its peer URL, and the address for the agent. It resolves before the pod
-/// is ready, since the peers of a joining member have to resolve it within 30 s (docs/design/networking.md).
+/// is ready, since the peers of a joining member have to resolve it within 30 s (docs/internals/networking.md).
 pub(crate) fn member(of: &FederationKey, slot: &Slot) -> Service {
     let name = &of.name;
     let mut spec = cluster_ip(names::selector(name, slot), ports(port::MEMBER.named()));

@@ -1,4 +1,4 @@
-//! Restores the data of a seed in a Job, before its supervisor gets the grant (docs/design/agreement.md).
+//! Restores the data of a seed in a Job, before its supervisor gets the grant (docs/internals/agreement.md).
 //!
 //! A restore is needed when much is broken already, so it never depends on the Job: a supervisor that finds no restored
 //! data makes them itself.

@@ -1,4 +1,4 @@
-//! Routes the mesh Service to the active agent, which writes its `EndpointSlice` (docs/design/networking.md).
+//! Routes the mesh Service to the active agent, which writes its `EndpointSlice` (docs/internals/networking.md).
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The standby replicas: agents that wait for the Lease keep copies of the site's backups (docs/design/backup.md).
+//! The standby replicas: agents that wait for the Lease keep copies of the site's backups (docs/internals/backup.md).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -375,10 +375,21 @@ impl EtcdClient {
         Ok(list(answer.header.as_ref(), answer.members))
     }
 
-    /// Moves leadership; only the leader accepts this call. The other member ignores the only request that it gets
-    /// while it has a membership change to apply. Then the call times out and can be repeated.
+    /// Moves leadership; only the leader accepts this call. etcd gives an attempt up after an election timeout, without
+    /// an answer: if the leader's disk is slow, or if the other member has a membership change to apply. So the request
+    /// is sent three times within the deadline, and the first one is answered when any of them has worked.
     pub async fn move_leader(&self, target: u64) -> Result<(), Error> {
-        self.call(self.services.maintenance.clone().move_leader(target)).await.map(drop)
+        let request = async || self.services.maintenance.clone().move_leader(target).await;
+        let repeat = async {
+            tokio::time::sleep(self.deadline / 3).await;
+            let _ = tokio::time::timeout(self.deadline / 3, request()).await;
+            let _ = request().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            first = self.call(request()) => first.map(drop),
+            never = repeat => never,
+        }
     }
 
     /// Enables a downgrade to a minor such as `3.5`, or cancels it.

@@ -1,4 +1,4 @@
-//! Classifies the answers of etcd (docs/design/etcd.md).
+//! Classifies the answers of etcd (docs/internals/etcd.md).
 //!
 //! Some codes of etcd are wrong, and one code means both "definitely refused" and "may still happen": 14 is "unhealthy
 //! cluster", refused before the proposal, and "request timed out", which may be applied later. So the message decides,

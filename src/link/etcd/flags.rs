@@ -1,4 +1,4 @@
-//! etcd's command line, by minor version (docs/design/etcd.md).
+//! etcd's command line, by minor version (docs/internals/etcd.md).
 //!
 //! Options that protect data are always on: the comparison of compaction hashes, strict reconfiguration, pre-vote (the
 //! default of every supported minor), client certificates, TLS 1.3. `--initial-cluster-state new` is set for a seed
@@ -72,7 +72,7 @@ impl FromStr for Minor {
 }
 
 impl Minor {
-    /// The oldest patch version with all fixes that the rules depend on (docs/design/etcd.md).
+    /// The oldest patch version with all fixes that the rules depend on (docs/internals/etcd.md).
     pub const fn oldest_patch(self) -> u32 {
         match self {
             Self::V3_5 => 30,

@@ -1,4 +1,4 @@
-//! Probes the peer port of one member, with the probe certificate (docs/design/networking.md).
+//! Probes the peer port of one member, with the probe certificate (docs/internals/networking.md).
 //!
 //! It answers where the client API does not: across sites, and for learners. Only read requests are sent.
 
@@ -201,6 +201,11 @@ impl PeerPort {
         Ok(self.get::<Variables>("/debug/vars", None, "", DEADLINE).await?.body.cmdline)
     }
 
+    /// The text at a path, such as `/metrics` of the client port.
+    pub async fn text(&self, path: &str) -> Result<String, Error> {
+        Ok(String::from_utf8_lossy(&self.bytes(path, None, "", DEADLINE).await?.body).into_owned())
+    }
+
     async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -208,6 +213,18 @@ impl PeerPort {
         body: &str,
         deadline: Duration,
     ) -> Result<Answer<T>, Error> {
+        let Answer { cluster_id, body, local } = self.bytes(path, cluster_id, body, deadline).await?;
+        let body = serde_json::from_slice(&body).map_err(|error| Error::Unreadable(error.to_string()))?;
+        Ok(Answer { cluster_id, body, local })
+    }
+
+    async fn bytes(
+        &self,
+        path: &str,
+        cluster_id: Option<u64>,
+        body: &str,
+        deadline: Duration,
+    ) -> Result<Answer<Vec<u8>>, Error> {
         let (is_probe, request) = (body.is_empty(), http::request(&self.authority, path, cluster_id, body));
         let exchange = async {
             let idle = is_probe.then(|| self.idle.lock().take());
@@ -231,7 +248,6 @@ impl PeerPort {
         if status != StatusCode::OK {
             return Err(refusal(status, &body));
         }
-        let body = serde_json::from_slice(&body).map_err(|error| Error::Unreadable(error.to_string()))?;
         Ok(Answer { cluster_id, body, local })
     }
 

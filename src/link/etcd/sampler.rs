@@ -82,7 +82,7 @@ impl Sampler {
     }
 
     /// The status, and the list if this member leads. The commit index is read before the list and before any other
-    /// member is polled (docs/design/rules.md).
+    /// member is polled (docs/internals/rules.md).
     pub async fn sample(&self) -> Option<Sample> {
         let (status, clients) = self.status().await?;
         let leading = if status.leader == Some(status.member) {

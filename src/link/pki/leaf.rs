@@ -1,4 +1,4 @@
-//! The leaf certificates of a site: the names and usages of each kind (docs/design/networking.md).
+//! The leaf certificates of a site: the names and usages of each kind (docs/internals/networking.md).
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};

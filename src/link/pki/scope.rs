@@ -1,4 +1,4 @@
-//! Binds certificates to one federation with X.509 name constraints (docs/design/isolation.md).
+//! Binds certificates to one federation with X.509 name constraints (docs/internals/isolation.md).
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;

@@ -31,7 +31,8 @@ pub enum Refusal {
     /// Not signed by the site's root, expired, or invalid for another reason.
     #[error(
         "the certificate of the {found} is not valid with the root that is trusted here for site {site}: {why}; if the \
-         site was reinstalled, accept its new roots (`quorate mesh accept --replace {site}`)"
+         site was reinstalled, accept its new roots with `--replace {site}`: for `quorate mesh install` on Kubernetes, \
+         and for `quorate mesh accept` on machines"
     )]
     NotGood {
         /// The identity in the certificate.

@@ -1,4 +1,4 @@
-//! The one way to the peer port of a member, for raft and for probes (docs/design/networking.md).
+//! The one way to the peer port of a member, for raft and for probes (docs/internals/networking.md).
 
 use std::io;
 use std::net::IpAddr;

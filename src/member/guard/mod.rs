@@ -168,7 +168,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Whether this is a seed whose ids are not recorded yet: no client may reach it (docs/design/agreement.md).
+    /// Whether this is a seed whose ids are not recorded yet: no client may reach it (docs/internals/agreement.md).
     pub const fn private(&self) -> bool {
         self.incarnation.seed && self.incarnation.cluster.is_none()
     }

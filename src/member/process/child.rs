@@ -116,12 +116,17 @@ impl Child {
     }
 
     /// Stops it: SIGTERM, and SIGKILL if it does not exit in time.
-    pub async fn stop(mut self) -> io::Result<ExitStatus> {
+    pub async fn stop(self) -> io::Result<ExitStatus> {
+        self.stop_within(STOP_TIMEOUT).await
+    }
+
+    /// The same with another time.
+    pub async fn stop_within(mut self, timeout: Duration) -> io::Result<ExitStatus> {
         // The exit status was not read yet, so no other process can have this pid.
         if let Some(pid) = self.child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             rustix::process::kill_process(pid, Signal::TERM)?;
         }
-        match tokio::time::timeout(STOP_TIMEOUT, self.child.wait()).await {
+        match tokio::time::timeout(timeout, self.child.wait()).await {
             Ok(status) => status,
             Err(_) => self.kill().await,
         }

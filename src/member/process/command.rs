@@ -134,7 +134,7 @@ fn database(volume: &Volume) -> Option<u64> {
     std::fs::metadata(volume.data().join("member/snap/db")).ok().map(|file| file.len())
 }
 
-/// A random loopback URL for a seed that is not recorded yet (docs/design/agreement.md): a higher ballot could discard
+/// A random loopback URL for a seed that is not recorded yet (docs/internals/agreement.md): a higher ballot could discard
 /// the seed, and with it everything that clients had written.
 fn private_client_url() -> Result<String, Error> {
     Ok(format!("https://{}", crate::rescue::free().map_err(Error::PrivatePort)?))

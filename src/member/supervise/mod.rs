@@ -316,7 +316,7 @@ impl Supervisor {
             }
         };
         if permit.how == StartMode::New && permit.grant.restore.is_some() {
-            // With restored data etcd never starts on an empty directory (docs/design/agreement.md). The start is
+            // With restored data etcd never starts on an empty directory (docs/internals/agreement.md). The start is
             // recorded first: without that record the guard would refuse the restored directory.
             if let Err(error) = permit.begin(&self.volume) {
                 return self.retry(problem(&error));

@@ -16,6 +16,10 @@ use crate::grant::{self, Present};
 use crate::volume::Fenced;
 use crate::{archive, guard};
 
+/// How long an etcd that never runs again may take to exit. In a rollback all members stop at once, and the leader would
+/// try for seven seconds to hand over to one of them.
+const LAST_STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// The answer to a request.
 pub(crate) type Answer<T> = oneshot::Sender<Result<T, Refusal>>;
 
@@ -151,7 +155,7 @@ impl Supervisor {
         tracing::info!(incarnation = %id, kind = ?accepted.grant.kind, "grant accepted");
         match &self.phase {
             Phase::Running(running) if running.options == accepted.grant.settings => {}
-            // The agent has planned this restart (docs/design/rules.md). The grant is on disk, so every later start
+            // The agent has planned this restart (docs/internals/rules.md). The grant is on disk, so every later start
             // uses it.
             Phase::Running(_) => {
                 tracing::info!(incarnation = %id, "restarting etcd with changed settings");
@@ -234,6 +238,10 @@ impl Supervisor {
             if reason == "unseeded" && here.as_ref().is_some_and(|here| here.cluster.is_some()) {
                 return Err(Refusal::Seeded(id));
             }
+        }
+        if let Some(child) = archived.and_then(|_| self.take_child()) {
+            let status = child.stop_within(LAST_STOP_TIMEOUT).await;
+            tracing::info!(?status, "etcd stopped");
         }
         self.halt().await;
         self.blocked = None;

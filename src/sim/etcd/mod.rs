@@ -1,4 +1,4 @@
-//! A model of one etcd cluster on virtual time: logs, votes, membership and refusals (docs/design/etcd.md).
+//! A model of one etcd cluster on virtual time: logs, votes, membership and refusals (docs/internals/etcd.md).
 //!
 //! It has no log compaction and no snapshots (a log is never cut), leases or authentication; of TLS it has the roots. The contract test in
 //! `e2e` compares it with real etcd processes.

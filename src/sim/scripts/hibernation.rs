@@ -29,6 +29,17 @@ fn sealed(play: &Play) -> bool {
 }
 
 #[test]
+fn nothing_stops_before_one_site_has_the_private_key() {
+    let mut play = saving();
+    play.0.setup.keyless = vec![0, 1, 2];
+    want(&mut play, &THREE, true);
+    play.keeps(120, |play| running(play) == 3);
+    assert_eq!(THREE.map(|name| play.reason(name)), [Some(Code::BackupKeyMissing); 3]);
+    play.0.setup.keyless.pop();
+    assert!(play.run(60_000, sealed).is_some());
+}
+
+#[test]
 fn it_is_sealed_outlives_its_agents_and_wakes_without_one_site() {
     let mut play = saving();
     let members = play.listed();

@@ -39,11 +39,40 @@ fn nothing_stops_without_the_data_a_last_backup_and_every_site() {
 }
 
 #[test]
+fn nothing_stops_for_data_that_no_seed_could_run() {
+    use quorate_core::backup::Needs;
+    let unfit = [(Some(7), 0, Code::BackupNewer), (None, 1 << 40, Code::RestoreTooLarge)];
+    for (minor, size, code) in unfit {
+        let mut play = saving();
+        play.0.setup.needs = Needs { minor, size };
+        want(&mut play, &THREE, 1);
+        play.keeps(60, untouched);
+        assert_eq!(play.reason("west"), Some(code));
+    }
+}
+
+#[test]
+fn a_request_at_one_site_is_shown_at_all() {
+    use quorate_core::condition::RestorePhase;
+    let mut play = saving();
+    want(&mut play, &["east"], 1);
+    play.keeps(20, untouched);
+    for name in THREE {
+        let restore = play.published(name).status.restore.unwrap();
+        assert_eq!(
+            (restore.phase, restore.missing_at.join(" ")),
+            (RestorePhase::Requested, "north west".to_owned())
+        );
+        assert_eq!(play.reason(name), Some(Code::RestoreRequested));
+    }
+}
+
+#[test]
 fn it_ends_whenever_an_agent_is_restarted() {
     for (after_ms, name) in (0..8_000).step_by(350).chain((50..1_000).step_by(50)).zip(THREE.iter().cycle()) {
         let mut play = saving();
         play.wait(20);
-        play.0.truth.disaster = true;
+        (play.0.truth.disaster, play.0.truth.rolls_back) = (true, true);
         want(&mut play, &THREE, 1);
         play.run(after_ms, |_| false);
         play.restart(name);
@@ -58,7 +87,7 @@ fn it_ends_whenever_an_agent_is_restarted() {
 fn another_site_seeds_if_the_chosen_one_loses_its_backups_after_the_vote() {
     let mut play = saving();
     play.wait(20);
-    play.0.truth.disaster = true;
+    (play.0.truth.disaster, play.0.truth.rolls_back) = (true, true);
     want(&mut play, &THREE, 1);
     // The seed starts a few milliseconds after the vote.
     let voted = (0..60_000).any(|_| {

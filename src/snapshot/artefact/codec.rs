@@ -1,4 +1,4 @@
-//! The compression formats of etcd-backup-restore (docs/design/backup.md).
+//! The compression formats of etcd-backup-restore (docs/internals/backup.md).
 
 use std::io::{self, BufRead, Read, Write};
 

@@ -1,4 +1,4 @@
-//! Names of files in a bucket of etcd-backup-restore (docs/design/backup.md).
+//! Names of files in a bucket of etcd-backup-restore (docs/internals/backup.md).
 
 use super::Codec;
 

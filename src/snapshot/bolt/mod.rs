@@ -1,4 +1,4 @@
-//! Reads and writes bbolt's file format, in which etcd stores its data (docs/design/etcd.md).
+//! Reads and writes bbolt's file format, in which etcd stores its data (docs/internals/etcd.md).
 //!
 //! No file is trusted: each offset, length, count and page number is checked before it is used, no page is read twice,
 //! and memory does not grow with the file. Files are read with `pread`: a mapped file would count as memory, and a

@@ -3,9 +3,6 @@
 use super::{Hashing, Row, damaged, name};
 use crate::bolt::{Bucket, Db, Error, Source};
 
-/// The buckets of users and roles. They belong to the data: members with different users apply different requests.
-const RIGHTS: [&[u8]; 3] = [name::AUTH, name::USERS, b"authRoles"];
-
 /// A summary of a database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
@@ -39,7 +36,7 @@ impl Contents {
                 } else if of == name::LEASE {
                     // Which leases exist decides the result of a later write that uses one; their TTLs do not.
                     found.see(key, &[]);
-                } else if RIGHTS.contains(&of) {
+                } else if name::RIGHTS.contains(&of) {
                     found.see(key, value);
                 }
                 asks |= of == name::AUTH && key == b"authEnabled" && value == [1];

@@ -1,4 +1,4 @@
-//! Computes HashKV from a file like a live etcd (docs/design/etcd.md), to prove that data are the same.
+//! Computes HashKV from a file like a live etcd (docs/internals/etcd.md), to prove that data are the same.
 
 use super::newest::Superseded;
 use super::{Compaction, Row, bucket, damaged, name};

@@ -1,4 +1,4 @@
-//! The contents of etcd's buckets: every revision of every key, and the compaction state (docs/design/etcd.md).
+//! The contents of etcd's buckets: every revision of every key, and the compaction state (docs/internals/etcd.md).
 
 mod contents;
 mod hash;
@@ -24,6 +24,8 @@ pub(crate) mod name {
     pub(crate) const LEASE: &[u8] = b"lease";
     pub(crate) const AUTH: &[u8] = b"auth";
     pub(crate) const USERS: &[u8] = b"authUsers";
+    /// The buckets of users and roles. They belong to the data: members with different users apply different requests.
+    pub(crate) const RIGHTS: [&[u8]; 3] = [AUTH, USERS, b"authRoles"];
     pub(crate) const REMOVED: &[u8] = b"members_removed";
     pub(crate) const ALARM: &[u8] = b"alarm";
 }

@@ -1,4 +1,4 @@
-//! The members of a new cluster, with the ids that etcd itself would assign (docs/design/etcd.md).
+//! The members of a new cluster, with the ids that etcd itself would assign (docs/internals/etcd.md).
 
 use serde::Serialize;
 use sha1::{Digest as _, Sha1};

@@ -1,4 +1,4 @@
-//! The first log and raft snapshot of a restored member, identical to those of etcd (docs/design/etcd.md).
+//! The first log and raft snapshot of a restored member, identical to those of etcd (docs/internals/etcd.md).
 
 use serde_json::json;
 

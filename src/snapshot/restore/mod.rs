@@ -1,4 +1,4 @@
-//! Creates a data directory from a backup without starting an etcd (docs/design/backup.md).
+//! Creates a data directory from a backup without starting an etcd (docs/internals/backup.md).
 //!
 //! Everything is written to `member.part`. `member` appears in one step, after all of it is complete and on disk.
 //!

@@ -1,4 +1,4 @@
-//! The format of quorate's backup files, `.qseg` (docs/design/backup.md).
+//! The format of quorate's backup files, `.qseg` (docs/internals/backup.md).
 //!
 //! A file consists of zstd frames between skippable frames, so `zstd -dc` returns the plain content. For a full
 //! snapshot this is what `etcdutl snapshot restore` accepts. An index at the end lists the frames.

@@ -1,4 +1,4 @@
-//! Marks every entry of a log as committed (docs/design/agreement.md).
+//! Marks every entry of a log as committed (docs/internals/agreement.md).
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;

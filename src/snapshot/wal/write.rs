@@ -1,4 +1,4 @@
-//! Writes a new log, byte for byte like etcd's encoder (docs/design/etcd.md).
+//! Writes a new log, byte for byte like etcd's encoder (docs/internals/etcd.md).
 
 use crate::proto::Message;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_agent::adoption::clients::Clients;
 use quorate_agent::adoption::facts::{ExaminedEtcd, ExaminedMember, Facts, PeerAnswer, is_small};
 use quorate_api::config::SiteConfig;
 use quorate_link::causes::chain;
@@ -33,6 +34,10 @@ pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> R
     let mut others = Vec::new();
     let named = endpoints(&args.endpoints.join(","), true)
         .map_err(|text| Failure::message(Exit::Usage, format!("--endpoints: {text}")))?;
+    // Before this command has connections of its own.
+    for endpoint in &named {
+        local_connections(endpoint, &mut facts.clients).await;
+    }
     for endpoint in &named {
         match status_of(endpoint, &tls).await {
             Ok((client, status)) => {
@@ -61,7 +66,15 @@ pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> R
         let port = member.endpoint.as_ref().and_then(|url| PeerPort::new(url, tls.clone()).ok());
         if let Some(port) = port {
             member.command_line = port.command_line().await.ok();
+            facts.clients.add_metrics(&port.text("/metrics").await.unwrap_or_default());
+            if let Ok(answer) = port.text("/v2/keys").await {
+                facts.clients.add_v2(&answer);
+            }
         }
+    }
+    if let Some((_, client, _)) = clients.values().next() {
+        facts.clients.kubernetes =
+            client.page("/registry/", "/registry0", 1).await.is_ok_and(|keys| !keys.is_empty());
     }
     probe_peers(args, site, &seen, &mut facts).await?;
     for url in seen.members.iter().filter_map(|m| m.listed.peer_urls.first()) {
@@ -82,6 +95,19 @@ pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> R
     }
     facts.seen = Some(seen);
     Ok(facts)
+}
+
+/// Counts the connections to an endpoint, if it is on this host.
+async fn local_connections(endpoint: &str, clients: &mut Clients) {
+    let found = tokio::net::lookup_host(endpoint.trim_start_matches("https://").trim_end_matches('/')).await;
+    let Some(local) = found.into_iter().flatten().find(|to| std::net::UdpSocket::bind((to.ip(), 0)).is_ok())
+    else {
+        return;
+    };
+    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
+        clients
+            .add_connections(&std::fs::read_to_string(table).unwrap_or_default(), (local.ip(), local.port()));
+    }
 }
 
 fn external(roots: &Path, leaf: Pair) -> Result<EtcdTls, Failure> {

@@ -22,7 +22,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
 use crate::output::{Plain, json, print};
 
-/// Adopt an external etcd: add members at the sites, then remove the old members.
+/// Adopt an external etcd: add members at the sites, and remove the old members once the clients have moved.
 ///
 /// Without --yes nothing is changed: it shows every check and the steps that the agents would take. With --yes it writes the
 /// credentials into the adopt folder of this site and the FederatedEtcd into its manifests. Then apply the same FederatedEtcd
@@ -33,6 +33,7 @@ Examples:
   $ quorate adopt etcd/main --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert client.crt --key client.key --peer-ca peer-ca.crt --peer-ca-key peer-ca.key --config /etc/quorate/quorate.yaml
   $ quorate adopt etcd/main --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert client.crt --key client.key --peer-ca peer-ca.crt --config /etc/quorate/quorate.yaml --clusters east,west,north -o json
   $ quorate adopt etcd/main --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert client.crt --key client.key --peer-ca peer-ca.crt --peer-ca-key peer-ca.key --config /etc/quorate/quorate.yaml --yes")]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Args {
     /// NAMESPACE/NAME that the federation will have
     federation: String,
@@ -72,6 +73,12 @@ pub(super) struct Args {
     /// The quota of the etcd; 3.6 and newer report it
     #[arg(long, value_name = "BYTES")]
     quota_bytes: Option<u64>,
+    /// Remove the old members as soon as the new ones have joined. Default: they stay until the clients have moved
+    #[arg(long)]
+    replace: bool,
+    /// Give up the keys and the clients of etcd's v2 API
+    #[arg(long)]
+    drop_v2: bool,
     /// Write the files
     #[arg(long)]
     yes: bool,
@@ -110,6 +117,9 @@ pub(super) async fn run(args: Args) -> Outcome {
     };
     let mut checks =
         quorate_agent::adoption::checks::checks(&facts, &key, &site.site, args.peer_ca_key.is_some());
+    if facts.seen.is_some() {
+        checks.extend(facts.clients.checks(&key, args.replace, args.drop_v2));
+    }
     let manifest =
         facts.seen.as_ref().map(|seen| text::manifest(&args, &key, &site.site, &clusters, seen, &facts));
     let parsed = match &manifest {

@@ -71,6 +71,8 @@ fn args() -> Args {
         config: "quorate.yaml".into(),
         clusters: Vec::new(),
         members: None,
+        replace: true,
+        drop_v2: false,
         heartbeat_ms: None,
         election_ms: Some(5_000),
         quota_bytes: None,

@@ -40,9 +40,15 @@ pub(super) fn manifest(
     text.push_str(&settings(args, seen));
     let mut endpoints: Vec<String> = seen.members.iter().filter_map(|m| m.endpoint.clone()).collect();
     endpoints.sort();
+    // Each old member may have clients of its own. A single one can wait beside all new ones.
+    let mode = match (args.replace, args.members, seen.members.len()) {
+        (true, ..) => "",
+        (false, Some(1), _) | (false, _, 1) => "    mode: ReplaceStopped\n",
+        (false, ..) => "    mode: Extend\n",
+    };
     let _ = write!(
         text,
-        "  adopt:\n    cluster: {site}\n    clusterId: \"{:x}\"\n    endpoints: {endpoints:?}\n    peerCA: |\n",
+        "  adopt:\n{mode}    cluster: {site}\n    clusterId: \"{:x}\"\n    endpoints: {endpoints:?}\n    peerCA: |\n",
         seen.cluster
     );
     for line in facts.peer_ca.lines() {

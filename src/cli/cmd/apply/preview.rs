@@ -112,7 +112,7 @@ impl Preview {
             left_out: !spec.sites().any(|name| name.as_str() == site.site),
             site: site.site.clone(),
             doubtful: spec.sites().filter_map(|name| doubt(site, name)).collect(),
-            sites: spec.sites().cloned().collect(),
+            sites: spec.sites().filter(|name| !spec.skipped().contains(name)).cloned().collect(),
             holders: holders.collect(),
             running,
             diff: diff(before, &spec),

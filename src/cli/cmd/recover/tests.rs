@@ -16,6 +16,7 @@ fn restore(confirm: &str) -> RestoreSpec {
         lost_sites,
         revision: None,
         revision_epoch: None,
+        earlier_users: None,
     }
 }
 
@@ -24,18 +25,21 @@ fn the_lines_go_into_the_text_of_an_operator() {
     let first = restore("6f0c8d1e-0000-4000-8000-000000000001/2");
     let head = "# ours\napiVersion: quorate.dev/v1alpha1\nkind: FederatedEtcd\nmetadata: {name: main, namespace: etcd}\n";
     let spec = "    # three of them\n    clusters: [{name: east}, {name: north}, {name: west}]\n    version: \"3.6\"\n";
-    let text = document::inserted(&format!("{head}spec:\n{spec}"), &first).unwrap();
+    let text = document::inserted(&format!("{head}spec:\n{spec}"), &first, None).unwrap();
     let lines = "    restore:\n      mode: Survivors\n      confirm: 6f0c8d1e-0000-4000-8000-000000000001/2\n      lostSites: [north]\n";
     assert_eq!(text, format!("{head}spec:\n{lines}{spec}"));
     // A second recovery replaces the lines of the first.
     let second = restore("6f0c8d1e-0000-4000-8000-000000000001/3");
-    assert_eq!(document::inserted(&text, &second).unwrap(), text.replace("01/2", "01/3"));
+    assert_eq!(document::inserted(&text, &second, None).unwrap(), text.replace("01/2", "01/3"));
     let windows = |text: &str| text.replace('\n', "\r\n");
     assert_eq!(
-        document::inserted(&windows(&format!("{head}spec:\n{spec}")), &first).unwrap(),
+        document::inserted(&windows(&format!("{head}spec:\n{spec}")), &first, None).unwrap(),
         windows(&text)
     );
-    assert_eq!(document::inserted(&format!("{head}spec: {{clusters: [{{name: east}}]}}\n"), &first), None);
+    assert_eq!(
+        document::inserted(&format!("{head}spec: {{clusters: [{{name: east}}]}}\n"), &first, None),
+        None
+    );
 }
 
 fn west(saved: Option<i64>) -> SiteObservation {
@@ -66,7 +70,7 @@ fn running(revision: i64) -> quorate_core::federation::observed::Status {
 fn it_reports_what_would_be_lost_and_takes_the_least() {
     let dead = stopped();
     let loss = Loss::of(&dead, &[&west(Some(4_711))], &[], None).unwrap();
-    assert_eq!((loss.mode, loss.revisions(), loss.confirm.epoch), (RestoreMode::Snapshot, Some(0), Epoch(2)));
+    assert_eq!((loss.mode, loss.revisions(), loss.confirm.epoch), (RestoreMode::Snapshot, None, Epoch(2)));
     let text = describe(&loss, "etcd/main");
     assert!(text.contains("revision 4711, made 2023-11-14T22:13:20Z"), "{text}");
     let nothing = Loss::of(&dead, &[&west(None)], &[], None).unwrap_err();
@@ -98,7 +102,7 @@ fn it_reports_what_would_be_lost_and_takes_the_least() {
     );
     // The more recent data are used.
     for (revision, mode, lost) in
-        [(4_712, RestoreMode::Survivors, None), (4_710, RestoreMode::Snapshot, Some(0))]
+        [(4_712, RestoreMode::Survivors, None), (4_710, RestoreMode::Snapshot, None)]
     {
         left.members[0].status = Some(running(revision));
         let loss = Loss::of(&dead, &[&left], &[], None).unwrap();

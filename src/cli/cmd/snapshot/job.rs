@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use quorate_agent::local_backups::child::{Answer, Job};
-use quorate_backup::export::compact;
+use quorate_backup::export::{Seed, compact};
 use quorate_backup::prune::{Request, verify_and_prune};
 use quorate_backup::remote::Silent;
 
@@ -50,9 +50,22 @@ async fn work(job: Job) -> Result<Answer, Failure> {
                 .map(when::time)
                 .transpose()
                 .map_err(|why| Failure::message(Exit::Usage, why))?;
+            let mut seed = Seed { quota: state.quota, ..Seed::default() };
+            if let Some(place) = state.users_from {
+                let present = Source::new(place, state.of.clone(), When::default());
+                let read = async { present.outline(present.find().await?).await }.await;
+                let unknown = |failure: Failure| {
+                    let way = "with spec.restore.earlierUsers the backup keeps its own ones";
+                    Failure::message(
+                        Exit::Usage,
+                        format!("the present users cannot be read: {}; {way}", failure.causes()),
+                    )
+                };
+                seed.accounts = Some(read.map_err(unknown)?.accounts);
+            }
             let source =
                 Source::new(place, state.of, When { revision: state.revision, at, epoch: state.epoch });
-            return stage::build(source, file, state.raise_for_epoch).await.map(Answer::Staged);
+            return stage::build(source, file, state.raise_for_epoch, seed).await.map(Answer::Staged);
         }
         Job::Pack { place, of, file } => {
             let source = Source::new(place, Some(of), When::default());

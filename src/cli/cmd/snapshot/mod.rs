@@ -21,7 +21,7 @@ mod prune;
 mod restore;
 mod save;
 pub(super) mod source;
-mod stage;
+pub(super) mod stage;
 mod verify;
 pub(super) mod when;
 

@@ -162,6 +162,9 @@ fn text(folder: &Path, wal: Option<&Path>, revision: u64, done: &Restored) -> St
         None => "in the data directory; if etcd is started with --wal-dir, restore with --wal-dir".to_owned(),
     };
     line("log", log);
+    if let Some(guess) = super::source::guessed(built) {
+        line("leases", guess);
+    }
     let quota = quota(*size);
     let needs = if quota > QUOTA {
         format!("; start etcd with --quota-backend-bytes={quota}")

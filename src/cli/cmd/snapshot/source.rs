@@ -10,7 +10,7 @@ use quorate_agent::adapters::Variables;
 use quorate_agent::backup::reader::Place;
 use quorate_backup::encryption::Identities;
 use quorate_backup::location::{self, Location, Other};
-use quorate_backup::remote::Meter;
+use quorate_backup::remote::{Meter, Silent};
 use quorate_backup::store::Store;
 use quorate_backup::work;
 use quorate_core::id::Uid;
@@ -19,6 +19,7 @@ use quorate_snapshot::chain::{Built, Chain};
 use quorate_snapshot::inspect::{Facts, inspect};
 use quorate_snapshot::keyspace::{Collector, Keyspace, Selection, scan};
 use quorate_snapshot::moment::Moment;
+use quorate_snapshot::outline::Outline;
 use quorate_snapshot::restore::Refused;
 
 use super::encryption::PrivateKeys;
@@ -213,6 +214,11 @@ impl Source {
             .await
     }
 
+    /// The outline of the set that was found.
+    pub(in crate::cmd) async fn outline(&self, found: Option<Found>) -> Result<Outline, Failure> {
+        self.read(found, Arc::new(Silent), |chain, _| Ok(Outline::of(chain)?)).await
+    }
+
     /// Names files that are passed over: an older state must not be taken for the latest.
     fn warn(&self, location: &Location) -> Result<(), Failure> {
         let (_, files) = location.backup(self.of.as_deref()).map_err(failed)?;
@@ -277,6 +283,12 @@ impl Source {
         let (file, built) = self.database(bar).await?;
         Ok((inspect(&file).map_err(|error| self.damaged(error))?, built))
     }
+}
+
+/// What is a guess in a database that was built.
+pub(super) fn guessed(built: &Built) -> Option<String> {
+    let (leases, ttl) = built.guessed_leases?;
+    Some(format!("the backups lack the time to live of {leases} of the leases, which get {ttl} s"))
 }
 
 /// A hint with the space that a restore needs, and the free space.

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use quorate_backup::export::advanced;
+use quorate_backup::export::{self, Seed, Seeded};
 use quorate_backup::remote::Silent;
-use quorate_core::backup::StagedData;
+use quorate_core::backup::{Needs, StagedData};
 use quorate_core::id::{Epoch, Revision};
+use quorate_core::restart::upgrade::minor;
 use quorate_snapshot::moment::Moment;
 use quorate_snapshot::restore::BUMP;
 
@@ -33,14 +34,15 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { source, file, raise_for_epoch }: Args) -> Outcome {
-    print(&json::json(&build(source, file, raise_for_epoch).await?)?);
+    print(&json::json(&build(source, file, raise_for_epoch, Seed::default()).await?)?);
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn build(
+pub(in crate::cmd) async fn build(
     source: Source,
     file: PathBuf,
     raise_for_epoch: Option<u64>,
+    seed: Seed,
 ) -> Result<StagedData, Failure> {
     source.when.in_the_past()?;
     let found = source.at(&source.when).find().await?;
@@ -48,10 +50,12 @@ pub(super) async fn build(
         found.as_ref().map(|found| (Some(found.moment), found.highest)).unwrap_or_default();
     // Each epoch of which this place has no backup has raised the revisions too.
     let floor = raise_for_epoch.map_or(0, |new| highest + new.saturating_sub(epoch + 1).min(BUMP) * 2 * BUMP);
-    let revision = source
-        .read(found, Arc::new(Silent), move |chain, until| advanced(chain, &file, until, floor))
-        .await?
-        .revision;
+    let seed = Seed { floor, ..seed };
+    let Seeded { built, size, storage_version } = source
+        .read(found, Arc::new(Silent), move |chain, until| export::seed(chain, &file, until, &seed))
+        .await?;
+    let revision = built.revision;
+    let guess = super::source::guessed(&built).map(|guess| format!("; {guess}")).unwrap_or_default();
     let state = moment.map_or_else(
         || format!("revision {revision}"),
         |moment| source.when.describe(Moment { revision, ..moment }),
@@ -59,6 +63,8 @@ pub(super) async fn build(
     Ok(StagedData {
         uid: source.of.as_ref().and_then(|of| of.parse().ok()),
         reach: (Epoch(moment.unwrap_or_default().epoch), Revision(revision.cast_signed())),
-        text: format!("{state}, from {}", source.name()).into(),
+        text: format!("{state}, from {}{guess}", source.name()).into(),
+        needs: Some(Needs { minor: storage_version.as_deref().map(minor), size }),
+        users: None,
     })
 }

@@ -1,4 +1,4 @@
-//! Answers peers, in the order of their requests: persist first, then reply (docs/design/agreement.md, rule I18).
+//! Answers peers, in the order of their requests: persist first, then reply (docs/internals/agreement.md, rule I18).
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The bootstrap of a federation (docs/design/agreement.md): performs the moves of [`crate::ballot`].
+//! The bootstrap of a federation (docs/internals/agreement.md): performs the moves of [`crate::ballot`].
 
 use std::sync::Arc;
 

@@ -288,7 +288,7 @@ impl Controller {
     }
 
     /// The room for local backups, bytes. They are compressed, and the newest ones stay until the next are complete
-    /// (docs/design/backup.md).
+    /// (docs/internals/backup.md).
     pub fn backup_room(&self) -> Option<u64> {
         Some(self.options()?.quota_bytes.saturating_mul(2))
     }

@@ -1,4 +1,4 @@
-//! Runs [`crate::executor`] (docs/design/agreement.md), one run at a time.
+//! Runs [`crate::executor`] (docs/internals/agreement.md), one run at a time.
 
 use crate::controller::{Command, Controller, Moment, Note};
 use crate::executor::{Answer, CallResult, Effect, Executor, Identity, Observed, Outcome};

@@ -1,4 +1,4 @@
-//! What the sites have to agree on (docs/design/agreement.md): who participates, the bootstrap, the desired state, each
+//! What the sites have to agree on (docs/internals/agreement.md): who participates, the bootstrap, the desired state, each
 //! membership change, and the deletion.
 
 pub(super) mod adopt;
@@ -11,6 +11,7 @@ pub(super) mod effects;
 pub(super) mod execute;
 pub(super) mod participants;
 pub(super) mod rebuild_record;
+mod restore;
 pub(super) mod restore_deleted;
 pub(super) mod rounds;
 pub(super) mod specs;

@@ -1,4 +1,4 @@
-//! The participants of this federation, and the removal of a site (docs/design/agreement.md).
+//! The participants of this federation, and the removal of a site (docs/internals/agreement.md).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Rebuilds a lost or unreadable record from those of the other sites; nothing is assumed (docs/design/agreement.md).
+//! Rebuilds a lost or unreadable record from those of the other sites; nothing is assumed (docs/internals/agreement.md).
 
 use std::collections::BTreeMap;
 

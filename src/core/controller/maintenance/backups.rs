@@ -119,7 +119,9 @@ impl Controller {
     fn stage(&self) -> Option<Box<Stage>> {
         let starts = self.record.seeded.is_none() || self.requested_restore().is_some();
         let own = self.local_spec.as_ref().filter(|_| starts && !self.at_rest())?;
-        Stage::of(&own.spec, own.digest, self.facts.backups.as_ref()?).map(Box::new)
+        let (starts, wanted) = self.seed_options()?;
+        let quota = starts.quota_bytes.min(wanted.quota_bytes);
+        Stage::of(&own.spec, own.digest, self.facts.backups.as_ref()?, quota).map(Box::new)
     }
 
     /// The data with which the seed of a ballot starts; none if it starts empty.
@@ -159,6 +161,7 @@ impl Controller {
                 .detail("the present state is backed up before the rollback")
         };
         let view = self.view().ok_or_else(waits)?;
+        backup::restorable(view)?;
         // A site that has voted for the new epoch no longer answers requests.
         let answers = |site| view.reachable(site).is_some_and(|seen| seen.record.epoch == self.record.epoch);
         let reports = || backup::reachable(view).filter(|(site, _)| answers(*site));

@@ -1,5 +1,5 @@
 //! Planned restarts and evictions of local members. This agent requests the one token from the executor, and grants it
-//! as executor (docs/design/rules.md). The decisions are made in [`crate::restart`] and
+//! as executor (docs/internals/rules.md). The decisions are made in [`crate::restart`] and
 //! [`crate::restart::token`].
 
 use crate::controller::agree::rounds::{Purpose as Round, Replies};

@@ -106,7 +106,8 @@ impl Controller {
             |report: &MemberReport| report.granted.as_ref().is_some_and(|granted| granted != version);
         let due = next.is_some() || self.facts.reports.iter().any(strays);
         let asked = self.asked(view);
-        self.inspect(due.then_some(version).or(asked.as_ref()));
+        let restores = self.version_to_prove();
+        self.inspect(restores.as_ref().or_else(|| due.then_some(version)).or(asked.as_ref()));
         self.take_back(view, desired);
         self.announce(view, desired);
         self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow));

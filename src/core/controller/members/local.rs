@@ -141,7 +141,9 @@ impl Controller {
     }
 
     fn archive(&mut self, id: IncarnationId, reason: &'static str) {
-        let Some(slot) = self.record.incarnation(id).map(|i| i.slot.clone()) else { return };
+        let mut on_volumes = self.facts.reports.iter().filter_map(|report| report.incarnation.as_ref());
+        let known = self.record.incarnation(id).or_else(|| on_volumes.find(|there| there.id == id));
+        let Some(slot) = known.map(|i| i.slot.clone()) else { return };
         self.event("Archiving", format!("incarnation {id} of {slot}: {reason}"));
         self.act(OnSuccess::Other("archive"), Action::Archive(slot, id, reason));
     }
@@ -330,7 +332,7 @@ impl Controller {
     }
 
     /// A higher ballot asks for a vote: an interrupted seed is stopped and archived before this site votes
-    /// (docs/design/agreement.md). The coordinator asks again.
+    /// (docs/internals/agreement.md). The coordinator asks again.
     pub(crate) fn give_up_seed(&mut self) {
         if let Some((id, slot)) = self.interrupted_seed().filter(|_| !self.local.active()) {
             self.event(

@@ -1,4 +1,4 @@
-//! Changes the peer URL of a local voter (rule I16, docs/design/rules.md): the new one is served beside the listed one,
+//! Changes the peer URL of a local voter (rule I16, docs/internals/rules.md): the new one is served beside the listed one,
 //! every other voter's agent reaches it, the executor sends the update, and the old one is removed. The decisions are
 //! made in [`crate::membership::address`] and by the runtime; planned restarts change the listeners.
 

@@ -1,4 +1,4 @@
-//! Writes the high-water marks that the statuses of the local members prove (docs/design/agreement.md).
+//! Writes the high-water marks that the statuses of the local members prove (docs/internals/agreement.md).
 
 use crate::controller::Controller;
 use crate::controller::durable::{After, Change};

@@ -216,7 +216,7 @@ impl Controller {
         let silent = sites.filter(|site| !site.reachable() && site.name != self.names.site);
         let offers =
             |layout| node::offers(&self.record, layout, &self.names.site, &self.facts.reports, &self.urls());
-        SiteObservation {
+        let mut own = SiteObservation {
             site: self.names.site.clone(),
             spec: self.local_spec.as_ref().map(|own| own.digest),
             deleted: self.deleted,
@@ -241,7 +241,9 @@ impl Controller {
             handover: self.restarts.tokens.handover(),
             blocked: self.blockers().collect(),
             endpoints: self.facts.endpoints.clone(),
-            backup: self.facts.backups.clone().filter(|_| !self.backups_are_off()),
+            backup: None,
+            restore: self.requested(),
+            fenced: self.fenced_members(),
             left: self.left(),
             nodes: self.facts.nodes.clone(),
             installed: self.updating.installed.clone(),
@@ -251,7 +253,9 @@ impl Controller {
             sponsoring: !self.facts.roots.peers.is_empty(),
             sponsor: self.sponsor().cloned(),
             admission: self.admission(),
-        }
+        };
+        own.backup = self.published_backups(&own);
+        own
     }
 
     /// The data of local members, if a recovery from survivors is requested.

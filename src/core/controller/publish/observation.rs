@@ -15,6 +15,7 @@ use crate::federation::witness;
 use crate::id::{Digest, MemberId, SiteName};
 use crate::membership::step::Decision;
 use crate::reason::{Code, Reason};
+use crate::recovery::phase::Known;
 use crate::{isolation, recovery, remedy, warning};
 
 /// The status is updated at least this often: it contains the state of other sites and its age.
@@ -179,6 +180,10 @@ impl Controller {
             Some(reason) => status::unrestored(status, reason),
             None => status,
         };
+        let (spec, observations) =
+            (self.local_spec.as_ref().map(|own| &*own.spec), self.tracker.observations(self.now));
+        let known = Known { record: &self.record, spec, observations: &observations };
+        let status = if self.at_rest() { status } else { known.added_to(status) };
         let unknown =
             self.others().into_iter().find(|site| !self.facts.mesh.iter().any(|(peer, _)| peer == site));
         let status = match unknown {

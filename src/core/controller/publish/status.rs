@@ -112,6 +112,7 @@ pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, 
         since: hibernated.since_s,
         sealed: sealed.is_some(),
         revision: sealed.and_then(|revision| revision.0.try_into().ok()),
+        needs_key: known.and_then(|(view, _)| Some(backup::status::missing_key(view)?.1.text.to_string())),
     });
     let code = if hibernated.is_some() { Code::Hibernated } else { Code::Hibernating };
     Status {

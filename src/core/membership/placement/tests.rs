@@ -108,3 +108,22 @@ fn each_attempt_doubles_the_wait_and_begins_it_again() {
     assert_eq!(at(31_000, 1), Placement::Due(reach));
     assert_eq!(hysteresis.note(&[], 32_000, 0, 1), Placement::Stays);
 }
+
+#[test]
+fn a_slow_disk_keeps_its_time_across_a_short_break_and_behind_a_more_important_cause() {
+    let one = |to, cause| Move { from: MemberId(1), to: MemberId(to), cause };
+    let is_due = |first: Move, between: &[Move], break_ms: u64| {
+        let mut hysteresis = Hysteresis::default();
+        hysteresis.note(&[first], 0, 0, 0);
+        hysteresis.note(between, 1_000, 0, 0);
+        hysteresis.note(between, 1_000 + break_ms, 0, 0);
+        hysteresis.note(&[first], 30_000, 0, 0) == Placement::Due(first)
+    };
+    let (disk, reach) = (one(2, Cause::Disk), one(2, Cause::Reach));
+    assert_eq!(
+        [is_due(disk, &[], 4_999), is_due(disk, &[], 5_000), is_due(reach, &[], 0)],
+        [true, false, false]
+    );
+    let behind = [reach, one(3, Cause::Reach), one(2, Cause::Preferred)];
+    assert_eq!(behind.map(|other| is_due(disk, &[other], 20_000)), [true, false, false]);
+}

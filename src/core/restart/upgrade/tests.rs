@@ -242,3 +242,16 @@ fn a_pause_of_the_upgrade_does_not_hide_why_the_membership_waits() {
         (desired.slots[..1].to_vec(), true, true);
     assert_eq!(plan::next(&view, &desired).reason().map(|reason| reason.code), Some(Code::MixedVersions));
 }
+
+#[test]
+fn the_plan_shows_that_a_restart_waits_for_a_missing_voter() {
+    let name = |name| crate::id::ObjectName::new(name).unwrap();
+    let key = crate::id::FederationKey { namespace: name("etcd"), name: name("main") };
+    let held = |case: Case| -> Vec<bool> {
+        let lines = crate::progress::plan(&key, &case.view, &case.desired);
+        lines.iter().map(|line| line.remarks.iter().any(|text| text.contains("missing voter"))).collect()
+    };
+    let patch = || case(["3.6.16"; 3], "3.6.17");
+    assert_eq!(held(patch()), [false; 3]);
+    assert_eq!(held(patch().with(|case| case.stop(2, AWAY))), [true; 2]);
+}

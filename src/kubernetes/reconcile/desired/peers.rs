@@ -230,7 +230,7 @@ pub(super) fn overlap(slices: &[EndpointSlice], backends: &[SocketAddr]) -> bool
     slices.iter().flat_map(objects::backends).any(|backend| backends.contains(&backend))
 }
 
-/// Another member that is published at an address of this one, without a gateway to tell them apart (docs/design/networking.md).
+/// Another member that is published at an address of this one, without a gateway to tell them apart (docs/internals/networking.md).
 fn shared<'a>(endpoint: &MemberEndpoint, all: &'a [MemberEndpoint]) -> Option<(&'a Slot, SocketAddr)> {
     let others =
         all.iter().filter(|other| other.slot != endpoint.slot && !(other.gateway && endpoint.gateway));

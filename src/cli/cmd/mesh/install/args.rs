@@ -15,15 +15,19 @@ use crate::output::Plain;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  $ quorate mesh install --context east --context west --context north
+  $ quorate mesh install --context east --context west --context north --image registry.example.com/quorate
   $ quorate mesh install --context east=gke_shop_europe-west1_prod          # one cluster, named east
   $ quorate mesh install --context east --context west -f all.yaml -f west=west.yaml --set members.storage.size=20Gi
   $ quorate mesh install --context east --context west --set mesh.exposure.mode=Gateway   # change an existing mesh
+  $ quorate mesh install --context east --context west --context north --replace north    # north was lost
   $ quorate mesh install --context east --context west --output-dir quorate  # for Git")]
 pub(in crate::cmd::mesh) struct Install {
     /// Context of a cluster; repeat it for each. Without NAME a new cluster is named after the last part of its context
     #[arg(long = "context", value_name = "[NAME=]CONTEXT", required = true)]
     pub(super) contexts: Vec<String>,
+    /// A cluster that was lost and has been created again under its name: the others accept its new roots
+    #[arg(long, value_name = "SITE", conflicts_with = "output_dir")]
+    pub(super) replace: Vec<String>,
     #[command(flatten)]
     pub(super) settings: Settings,
     #[command(flatten)]
@@ -77,6 +81,9 @@ pub(super) struct Via {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Settings {
+    /// The image of quorate, in a registry that every cluster can pull from. Without tag or digest it is that of this version
+    #[arg(long, value_name = "REPOSITORY[:TAG][@DIGEST]")]
+    pub(super) image: Option<String>,
     /// File with values of the chart; with NAME only for that cluster. Repeat it for several
     #[arg(short = 'f', long, value_name = "[NAME=]FILE")]
     pub(super) values: Vec<String>,

@@ -93,7 +93,8 @@ async fn ended(site: &Site, job: &str) -> Result<Polled<Value>, Failure> {
     {
         let (image, why) = (text(&failed["image"]), text(&failed["state"]["waiting"]["message"]));
         let hint = format!(
-            "copy it to a registry that the cluster reaches, and set {}; a private one needs image.pullSecrets",
+            "set {} to an image in a registry that the cluster reaches; `make dist` builds the image of quorate, and a private \
+             registry needs image.pullSecrets",
             value_of(failed)
         );
         return Err(
@@ -128,7 +129,7 @@ pub(super) fn ours(pod: &Value) -> impl Iterator<Item = &Value> {
     items(&pod["status"]["containerStatuses"]).filter(|one| ["quorate", "etcd"].contains(&text(&one["name"])))
 }
 
-/// The value of the chart that names the image of a container.
+/// The value of the chart or the flag that names the image of a container.
 pub(super) fn value_of(container: &Value) -> &'static str {
-    if container["name"] == "etcd" { "members.etcdImages" } else { "image.repository" }
+    if container["name"] == "etcd" { "members.etcdImages" } else { "--image" }
 }

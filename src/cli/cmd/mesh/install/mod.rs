@@ -41,8 +41,8 @@ use crate::output::print;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(super) async fn install(Install { contexts, settings, common }: Install) -> Outcome {
-    let (request, installer) = (request(settings)?, Installer::new(common)?);
+pub(super) async fn install(Install { contexts, replace, settings, common }: Install) -> Outcome {
+    let (request, installer) = (Request { replaced: replace, ..request(settings)? }, Installer::new(common)?);
     let sites = try_join_all(contexts.iter().map(|context| installer.read(context))).await?;
     installer.change(sites, &request).await
 }
@@ -75,12 +75,12 @@ pub(super) async fn remove(Remove { site: name, mesh, common }: Remove) -> Outco
     installer.change(sites, &Request { removed: Some(name.to_string()), ..Request::default() }).await
 }
 
-fn request(Settings { values, set, gateway }: Settings) -> Result<Request, Failure> {
+fn request(Settings { image, values, set, gateway }: Settings) -> Result<Request, Failure> {
     Ok(Request {
-        overrides: Overrides::new(&values, &set)?,
+        overrides: Overrides::new(&values, image.as_deref(), &set)?,
         gateway,
         new_id: super::init::new_mesh(),
-        removed: None,
+        ..Request::default()
     })
 }
 

@@ -93,16 +93,58 @@ fn assignment(argument: &str) -> Result<Value, Failure> {
     )
 }
 
+/// The values for `--image`. What the reference leaves out is emptied, or the digest of an earlier release would still apply.
+fn image(reference: &str) -> Result<Value, Failure> {
+    let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
+    // A colon before a slash is that of the registry's port.
+    let (repository, tag) = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((name, ""));
+    let is_plain = reference.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@[]".contains(c));
+    let is_digest = digest.strip_prefix("sha256:").is_some_and(|hex| hex.len() == 64);
+    if !is_plain
+        || repository.split('/').any(str::is_empty)
+        || name.ends_with(':')
+        || reference.contains('@') && !is_digest
+    {
+        let text = format!(
+            "--image {reference}: expected the name of an image, such as registry.example.com/quorate"
+        );
+        return Err(
+            Failure::message(Exit::Usage, text).hint("write it as for `docker pull`, without a scheme")
+        );
+    }
+    Ok(json!({"image": {"repository": repository, "tag": tag, "digest": digest}}))
+}
+
+#[test]
+fn an_image_is_split_as_a_registry_would() {
+    let digest = format!("sha256:{}", "a".repeat(64));
+    let parts = |reference: &str| {
+        let values = image(reference).ok()?;
+        Some(["repository", "tag", "digest"].map(|part| values["image"][part].as_str().unwrap()).join(" "))
+    };
+    assert_eq!(parts("r.test:5000/q").as_deref(), Some("r.test:5000/q  "));
+    assert_eq!(parts("r.test:5000/q:1").as_deref(), Some("r.test:5000/q 1 "));
+    assert_eq!(parts(&format!("q:1@{digest}")), Some(format!("q 1 {digest}")));
+    for wrong in ["", "docker://r.test/q", "q:", "q@1", "r.test/", "q 1"] {
+        assert_eq!(parts(wrong), None, "{wrong}");
+    }
+}
+
 impl Overrides {
-    /// Reads the arguments of `--values` and `--set`.
-    pub(super) fn new(files: &[String], assignments: &[String]) -> Result<Self, Failure> {
+    /// Reads the arguments of `--values`, `--image` and `--set`.
+    pub(super) fn new(
+        files: &[String],
+        reference: Option<&str>,
+        assignments: &[String],
+    ) -> Result<Self, Failure> {
         let file =
             |argument: &String| match argument.split_once('=').filter(|_| !Path::new(argument).exists()) {
                 Some((site, path)) => Ok((Some(site.to_owned()), read(Path::new(path))?)),
                 None => Ok((None, read(Path::new(argument))?)),
             };
         let assignments = assignments.iter().map(|argument| Ok((None, assignment(argument)?)));
-        files.iter().map(file).chain(assignments).collect::<Result<_, _>>().map(Self)
+        let reference = reference.map(|reference| Ok((None, image(reference)?)));
+        files.iter().map(file).chain(reference).chain(assignments).collect::<Result<_, _>>().map(Self)
     }
 
     /// All values for one cluster.

@@ -90,7 +90,9 @@ impl Progress {
                 .hint(hint));
             }
             if missing != shown {
-                self.show(&missing);
+                // Without this word it would read like a failure.
+                let prefix = if missing.contains("waiting") { "" } else { "waiting: " };
+                self.show(&format!("{prefix}{missing}"));
                 shown = missing;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -34,9 +34,7 @@ pub(super) async fn run(
     for _ in 0..PASSES {
         let given = releases(sites, request, checks, progress).await?;
         progress.done("the agents run");
-        progress
-            .until("mesh", REPEAT, async || exchange_roots(sites, request.removed.as_deref()).await)
-            .await?;
+        progress.until("mesh", REPEAT, async || exchange_roots(sites, request).await).await?;
         if given == peers(sites) && links(sites, progress).await? {
             if sites.len() > 1 {
                 progress.done("all agents reach each other");
@@ -78,8 +76,10 @@ async fn releases(
         (0..sites.len()).filter(|at| sites.get(*at).is_some_and(|site| site.version.is_some())).collect();
     let before = if checks && !waiting.is_empty() { read(sites).await } else { Health::default() };
     // A cluster that an earlier run has broken goes first, so that no second one is broken beside it.
-    let is_well =
-        |site: &Site| (before.unreachable(site, sites).is_none(), !before.lacks_voters(site.name()));
+    let is_replaced = |site: &Site| request.replaced.iter().any(|name| name == site.name());
+    let is_well = |site: &Site| {
+        (!is_replaced(site), before.unreachable(site, sites).is_none(), !before.lacks_voters(site.name()))
+    };
     waiting.sort_by_key(|at| sites.get(*at).map(is_well));
     while !waiting.is_empty() {
         let at = waiting.remove(0);
@@ -104,6 +104,10 @@ async fn releases(
         let changed = generations(site).await? != workloads;
         if changed {
             progress.done(&format!("{}: upgraded", site.name()));
+        }
+        // An earlier run has installed it, and no cluster reaches it until its roots are accepted.
+        if is_replaced(site) {
+            progress.until("mesh", REPEAT, async || exchange_roots(sites, request).await).await?;
         }
         loop {
             follow_addresses(sites, progress).await?;
@@ -264,7 +268,7 @@ async fn rolled_out(site: &Site, upgrade: bool) -> Result<Polled<()>, Failure> {
     }))
 }
 
-async fn exchange_roots(sites: &[Site], removed: Option<&str>) -> Result<Polled<()>, Failure> {
+async fn exchange_roots(sites: &[Site], request: &values::Request) -> Result<Polled<()>, Failure> {
     let Some(first) = sites.first() else { return Ok(Polled::Done(())) };
     let contexts: Vec<String> = sites.iter().map(|site| site.cluster.context.clone()).collect();
     let (namespace, service) = (first.cluster.namespace.clone(), first.agents().to_owned());
@@ -272,7 +276,7 @@ async fn exchange_roots(sites: &[Site], removed: Option<&str>) -> Result<Polled<
         "kubectl quorate mesh connect -n {namespace} --service {service} --context {}",
         contexts.join(" --context ")
     );
-    let replace = removed.map(str::to_owned).into_iter().collect();
+    let replace = request.removed.iter().chain(&request.replaced).cloned().collect();
     let connected =
         connect(Request { contexts, kubeconfig: None, namespace, service, replace, dry_run: false }).await?;
     if let Some(other) =

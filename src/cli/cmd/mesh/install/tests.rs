@@ -14,6 +14,7 @@ fn installed(values: &Value) -> Site {
 /// Plans with these `--set`s, and gives each site an endpoint.
 fn planned(mut sites: Vec<Site>, set: &[&str]) -> Result<Vec<Site>, Failure> {
     let request = request(Settings {
+        image: None,
         values: Vec::new(),
         set: set.iter().map(|text| (*text).to_owned()).collect(),
         gateway: None,

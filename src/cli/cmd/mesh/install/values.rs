@@ -37,6 +37,8 @@ pub(super) struct Request {
     pub(super) new_id: String,
     /// The site that leaves the mesh.
     pub(super) removed: Option<String>,
+    /// The sites that were lost and are installed again.
+    pub(super) replaced: Vec<String>,
 }
 
 fn refusal(exit: Exit, message: String, hint: &str) -> Failure {
@@ -90,12 +92,12 @@ pub(super) fn plan(sites: &mut [Site], request: &Request) -> Result<(), Failure>
             "name each cluster once, a new one as --context NAME=CONTEXT",
         ));
     }
-    if let Some(other) =
-        request.overrides.0.iter().filter_map(|(only, _)| only.as_ref()).find(|only| !names.contains(only))
-    {
+    let with_values = request.overrides.0.iter().filter_map(|(only, _)| Some(("--values", only.as_ref()?)));
+    let mut by_flag = with_values.chain(request.replaced.iter().map(|site| ("--replace", site)));
+    if let Some((flag, other)) = by_flag.find(|(_, site)| !names.contains(site)) {
         return Err(refusal(
             Exit::Usage,
-            format!("--values: there is no cluster {other}"),
+            format!("{flag}: there is no cluster {other}"),
             &format!("there are {}", names.join(", ")),
         ));
     }
