@@ -1,4 +1,4 @@
-# Registers quorate in the garden cluster (docs/how-to/gardener.md).
+# Registers quorate in the garden cluster (docs/gardener/set-up.md).
 apiVersion: core.gardener.cloud/v1beta1
 kind: ControllerRegistration
 metadata:

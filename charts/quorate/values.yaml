@@ -100,7 +100,7 @@ mesh:
     ipFamilyPolicy: PreferDualStack
     # -- IPv4 and IPv6 in order of preference; empty = as the cluster has them. Fixed at the first start.
     ipFamilies: []
-  # One address and port for the agent and all members of this cluster (docs/how-to/network.md).
+  # One address and port for the agent and all members of this cluster (docs/operate/network.md).
   gateway:
     # -- Whether there is a gateway in any case. Otherwise there is one with the mode Gateway, if this cluster has peers or discovery.
     enabled: false
@@ -242,7 +242,7 @@ backups:
     # -- A folder on the nodes instead of PersistentVolumes, such as /var/lib/quorate/agent. Each agent then needs a node of its own, and
     # the namespace must admit the Pod Security level privileged. Fixed at the first start.
     hostPath: ""
-  # The etcd of this Kubernetes cluster itself (docs/how-to/back-up-the-cluster.md). The defaults are those of kubeadm.
+  # The etcd of this Kubernetes cluster itself (docs/backup/cluster-etcd.md). The defaults are those of kubeadm.
   clusterEtcd:
     # -- Whether each control-plane node backs it up to its own disk. The namespace must admit the Pod Security level privileged.
     enabled: false
@@ -277,7 +277,7 @@ backups:
   # /snapshot/delta and /snapshot/latest, as with etcd-backup-restore. gardenlet uses them.
   endpoints: false
 
-# On a seed of Gardener (docs/how-to/gardener.md).
+# On a seed of Gardener (docs/gardener/set-up.md).
 gardener:
   # -- Whether the agent runs the objects of kind Etcd that gardenlet creates, instead of etcd-druid. Implies `backups.endpoints`,
   # and an admission policy that keeps etcd-druid away from them.
