@@ -1,6 +1,6 @@
 # `make` prints what there is. Each target installs what it needs (e2e/stack/setup.sh).
 .DEFAULT_GOAL := help
-.PHONY: help check test test-all test-load verdict measure lint setup demo operations day2 compat scenarios reports bad-input hostile test-snapshot \
+.PHONY: help check test test-all test-load verdict measure lint setup demo try operations day2 compat scenarios reports bad-input hostile test-snapshot \
   test-backup test-core sim histories mutants exhaustive chaos bench-plan bench-agent bench-gateway bench-peers bench-stall bench-backup fuzz fmt gen check-gen etcd \
   images kubernetes-up kubernetes-down e2e-kubernetes e2e-kubernetes-backup e2e-gardener test-rbac lint-charts dist test-dist clean
 
@@ -22,7 +22,7 @@ help:
 	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-22s %s\n", $$1, $$2 }' \
 	  $(firstword $(MAKEFILE_LIST))
 
-##@ For daily work (docs/contributing/testing.md)
+##@ For daily work (docs/internals/testing.md)
 
 check: ## Unit tests of the decisions and of every crate with uncommitted changes
 	@e2e/stack/check.sh $(ARGS)
@@ -52,6 +52,9 @@ setup: ## Install what building, testing and linting need (apt for system packag
 
 demo: ## Three sites with a real etcd on this machine: make demo ARGS="--once -o json"
 	@e2e/stack/demo.sh $(ARGS)
+
+try: ## Three Kubernetes clusters on this machine, with quorate and one etcd; make kubernetes-down removes them
+	@e2e/stack/try.sh
 
 fmt: ## Format every Rust file
 	@cargo fmt --all

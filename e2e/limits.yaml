@@ -1,7 +1,7 @@
 # Every limit that a suite or a benchmark is held to. A command fails if one of its figures is missing or beyond its
-# limit. `make gen` writes this table into docs/reference/limits.md, and the rows with `readme` into the README.
+# limit. `make gen` writes this table into docs/reference/limits.md.
 #
-# A limit guards what the product has reached: it is the worst figure of docs/measurements.md, and room for the noise. A
+# A limit guards what the product has reached: it is the worst figure of docs/reference/measurements.md, and room for the noise. A
 # `target` is what the product should reach. A figure that misses only its target is printed, and fails nothing.
 #
 # A limit is `at_most` or `at_least` a number. With `times` that number is multiplied by another figure of the same run,
@@ -38,7 +38,7 @@
   command: make day2
   conditions: three voters on one idle machine with their data in memory; on one shared disk up to 862 ms were measured
   limits:
-    - {figure: longest_gap_ms, at_most: 300, what: "longest time without a write during upgrades, defragmentation and rotations", readme: true}
+    - {figure: longest_gap_ms, at_most: 300, what: "longest time without a write during upgrades, defragmentation and rotations"}
     - {figure: lease_gap_ms, at_most: 1000, what: longest time between two renewals of a lease}
     - {figure: rolling_restart_s, at_most: 30, what: from a changed setting until all three voters run with it}
     - {figure: nospace_s, at_most: 60, what: "from `quorate space --reclaim` to the next write, with a quota of 64 MiB on a disk"}
@@ -61,9 +61,9 @@
   command: every run that contains the case
   conditions: a kube-apiserver in each of three Kubernetes clusters on one machine uses the etcd, and no other case runs
   limits:
-    - {figure: planned_gap_ms, at_most: 500, what: "longest time without a created object while members are replaced, added and removed", readme: true}
+    - {figure: planned_gap_ms, at_most: 500, what: "longest time without a created object while members are replaced, added and removed"}
     - {figure: drained_gap_ms, at_most: 1000, target: 500, what: longest time without a created object while the node of the local member is drained}
-    - {figure: killed_gap_ms, at_most: 3000, what: longest time without a created object when the local member is killed, readme: true}
+    - {figure: killed_gap_ms, at_most: 3000, what: longest time without a created object when the local member is killed}
     - {figure: leader_cluster_off_gap_ms, at_most: 5000, what: longest time without a created object when the cluster of the leader is switched off}
     - {figure: slowest_heal_s, at_most: 15, what: time until the agent has created a deleted object again}
 
@@ -92,8 +92,8 @@
   command: make bench-agent
   conditions: a release build with 1,000 idle federations, a real API server and simulated members
   limits:
-    - {figure: cpu_cores, at_most: 0.25, what: processor cores that one agent uses, readme: true}
-    - {figure: rss_mib, at_most: 295, target: 256, what: resident memory of one agent, readme: true}
+    - {figure: cpu_cores, at_most: 0.25, what: processor cores that one agent uses}
+    - {figure: rss_mib, at_most: 295, target: 256, what: resident memory of one agent}
     - {figure: status_ms, at_most: 2500, target: 2000, what: from a change of a member until the API server shows it}
 
 - name: bench-peers
@@ -117,7 +117,7 @@
   command: make bench-stall
   conditions: a release build with 2.4 GiB of data and 100,000 leases, beside a plain etcd on the same machine
   limits:
-    - {figure: put_p999_ms, at_most: 1.2, times: bare_put_p999_ms, what: 99.9th percentile of the time of a write, readme: true}
+    - {figure: put_p999_ms, at_most: 1.2, times: bare_put_p999_ms, what: 99.9th percentile of the time of a write}
     - {figure: put_max_ms, at_most: 300, above: bare_put_max_ms, what: slowest write}
     - {figure: keepalive_max_ms, at_most: 1500, what: slowest renewal of a lease}
     - {figure: failed, at_most: 4, above: bare_failed, what: "failed writes; a change of leader may drop one of each of the four writers"}

@@ -124,7 +124,7 @@ impl Tour<'_> {
         }
     }
 
-    /// Prints the condition `QuorumAtRisk`, which every layout over two sites has (docs/design/rules.md).
+    /// Prints the condition `QuorumAtRisk`, which every layout over two sites has (docs/internals/rules.md).
     fn print_risk(&self) {
         let statuses = self.watch.statuses();
         let mut conditions = statuses.values().flat_map(|status| &status.conditions);

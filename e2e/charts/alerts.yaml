@@ -107,6 +107,27 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 23m}
       - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="QuorateLeaderUnstable"}', value: 1}]}
+  - name: QuorateEpochConflict fires
+    input_series:
+      - *agent
+      - {series: 'quorate_unresolved{reason="EpochConflict"}', values: 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 0m}
+      - {expr: *firing, eval_time: 1m, exp_samples: [{labels: '{alertname="QuorateEpochConflict"}', value: 1}]}
+  - name: QuorateDivergentData fires
+    input_series:
+      - *agent
+      - {series: 'quorate_unresolved{reason="DivergentData"}', values: 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m}
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="QuorateDivergentData"}', value: 1}]}
+  - name: QuorateStalled fires
+    input_series:
+      - *agent
+      - {series: 'quorate_unresolved{reason="RestoreInterrupted"}', values: 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="QuorateStalled"}', value: 1}]}
   - name: QuorateDegraded fires
     input_series:
       - *agent

@@ -165,7 +165,7 @@ impl ExternalEtcd {
     pub async fn hand_over(&self, site: &Site) -> Result<String> {
         let ca = self.ca();
         let key = ca.key.display().to_string();
-        let output = self.adopt(site, &ca.cert, &["--peer-ca-key", &key, "--yes"]).await?;
+        let output = self.adopt(site, &ca.cert, &["--peer-ca-key", &key, "--replace", "--yes"]).await?;
         let answer = report(&output)?;
         if !output.status.success() {
             bail!("quorate adopt: {}", serde_json::to_string_pretty(&answer)?);

@@ -1,9 +1,11 @@
-//! The commands in the code blocks of `docs/how-to`, and the test that runs each of them.
+//! The commands in the code blocks of the manual, and the test that runs each of them.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_plain_etcd::in_checkout;
 
-const FOLDER: &str = "docs/how-to";
+const FOLDER: &str = "docs";
+/// The first line of a YAML block whose lines the reader adds to that file.
+const SPEC: &str = "# main.yaml";
 
 /// A test that runs commands of the pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,8 +24,10 @@ pub enum Runner {
     LostMachine,
     /// `e2e/cases/backup/past.rs` and `encryption.rs`.
     Backups,
-    /// `e2e/kubernetes/cases/how_to.rs`, `install.rs`, `lost_site.rs`, `past.rs` and `tenants.rs`.
+    /// The case in `e2e/kubernetes/cases` that names the page.
     Kubernetes,
+    /// `e2e/stack/test-dist.sh`.
+    Packages,
 }
 
 /// A command of a page.
@@ -38,7 +42,14 @@ pub struct Line {
     section: String,
 }
 
-/// The commands of a page that a test has to run, in order. Fails if the page has a command that no test runs.
+impl Line {
+    /// Whether it is no command, but YAML for the `FederatedEtcd` in `main.yaml`.
+    pub fn is_spec(&self) -> bool {
+        self.command.starts_with(SPEC)
+    }
+}
+
+/// The commands of a page, which is named by its path below `docs`, that a test has to run. Fails if no test runs one of its commands.
 pub fn commands(page: &str, runner: Runner) -> Result<Vec<Line>> {
     let mut own = Vec::new();
     for line in read(page)? {
@@ -61,36 +72,28 @@ pub fn adapted<const N: usize>(page: &str, runner: Runner, texts: &[(&str, &str)
 }
 
 fn runner_of(page: &str, line: &Line) -> Result<Runner> {
-    let in_cluster = line.command.starts_with("kubectl ") || line.command.starts_with("curl ");
+    let in_cluster = ["kubectl ", "helm ", "curl "].iter().any(|program| line.command.contains(program));
     Ok(match (page, line.section.as_str()) {
-        _ if page == "kubernetes.md" || (page == "back-up.md" && in_cluster) => Runner::Kubernetes,
-        ("vm-bare-metal.md" | "move.md" | "shrink.md", _)
-        | ("back-up.md", "Automatic backups" | "Back up now") => Runner::Machines,
+        ("start/install.md" | "start/try-it.md", _) => Runner::Packages,
+        _ if in_cluster || line.is_spec() => Runner::Kubernetes,
+        (_, "On Kubernetes") | ("start/kubernetes.md" | "backup/cluster-etcd.md", _) => Runner::Kubernetes,
+        ("start/machines.md" | "operate/move.md" | "operate/scale.md" | "backup/automatic.md", _) => {
+            Runner::Machines
+        }
         (
-            "upgrade-etcd.md"
-            | "space.md"
-            | "maintenance-windows.md"
-            | "hibernate.md"
-            | "rotate-certificates.md",
-            _,
+            "operate/upgrade-etcd.md"
+            | "operate/space.md"
+            | "operate/maintenance-windows.md"
+            | "operate/hibernate.md"
+            | "operate/rotate-certificates.md",
+            "On machines",
         ) => Runner::Planned,
-        ("go-back.md" | "encrypt-backups.md", _) if !in_cluster => Runner::Backups,
-        ("replace-a-lost-site.md", "On Kubernetes")
-        | (
-            "go-back.md"
-            | "encrypt-backups.md"
-            | "back-up-the-cluster.md"
-            | "isolate.md"
-            | "quick-start.md"
-            | "mesh.md"
-            | "gitops.md",
-            _,
-        ) => Runner::Kubernetes,
-        ("replace-a-lost-site.md", "On machines") => Runner::LostMachine,
-        ("adopt.md", _) => Runner::Adoption,
-        ("back-up-any-etcd.md", "Three hosts at once") => Runner::ThreeHosts,
+        ("backup/go-back.md" | "backup/encryption.md", _) => Runner::Backups,
+        ("operate/replace-a-lost-site.md", "On machines") => Runner::LostMachine,
+        ("operate/adopt.md", _) => Runner::Adoption,
+        ("backup/any-etcd.md", "Three hosts at once") => Runner::ThreeHosts,
         (
-            "back-up-any-etcd.md",
+            "backup/any-etcd.md",
             "Back up continuously"
             | "Verify a backup"
             | "Delete old backups"
@@ -106,7 +109,8 @@ fn read(page: &str) -> Result<Vec<Line>> {
     parse(&text).with_context(|| page.to_owned())
 }
 
-/// All commands of the `console` and `sh` blocks. Unknown kinds of blocks are refused, as they could hide commands.
+/// All commands of the `console` and `sh` blocks, and the YAML for `main.yaml`.
+/// Unknown kinds of blocks are refused, as they could hide commands.
 fn parse(text: &str) -> Result<Vec<Line>> {
     let mut found: Vec<Line> = Vec::new();
     let (mut section, mut block) = ("", "");
@@ -117,6 +121,12 @@ fn parse(text: &str) -> Result<Vec<Line>> {
             block = kind;
         } else if block.is_empty() && line.starts_with('#') {
             section = line.trim_start_matches(['#', ' ']);
+        } else if block == "yaml" && line.trim_start() == SPEC {
+            block = SPEC;
+            let (command, section) = (SPEC.to_owned(), section.to_owned());
+            found.push(Line { place: String::new(), refused: false, command, section });
+        } else if let Some(last) = found.last_mut().filter(|_| block == SPEC) {
+            last.command.extend(["\n", line]);
         } else if ["console", "sh"].contains(&block) {
             let more = line.strip_prefix("> ").or_else(|| (line == ">").then_some(""));
             if let Some(last) = found.last_mut().filter(|last| more.is_some() || unfinished(&last.command)) {
@@ -145,19 +155,44 @@ fn unfinished(command: &str) -> bool {
     let first = command.lines().next().unwrap_or_default();
     let end = first.split_once("<<").map(|(_, word)| word.trim_matches('\''));
     let end = end.or_else(|| first.ends_with("; do").then_some("done"));
-    command.ends_with('\\') || end.is_some_and(|end| command.lines().next_back() != Some(end))
+    command.ends_with('\\') || end.is_some_and(|end| command.lines().next_back().map(str::trim) != Some(end))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The folders whose pages all have steps for Kubernetes, and the other ones with steps.
+    const ON_KUBERNETES: [&str; 4] = ["operate", "trouble", "runbooks", "runbooks/alerts"];
+    const OTHERS: [&str; 3] = ["start", "backup", "gardener"];
+
+    /// The names of the files of a folder.
+    fn files(folder: &std::path::Path) -> Vec<String> {
+        let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
+        entries
+            .filter(|entry| entry.path().is_file())
+            .map(|entry| entry.file_name().into_string().unwrap())
+            .collect()
+    }
+
     #[test]
     fn every_command_of_every_page_has_a_test() {
-        for entry in std::fs::read_dir(in_checkout(FOLDER)).unwrap() {
-            let page = entry.unwrap().file_name().into_string().unwrap();
-            for line in read(&page).unwrap() {
-                runner_of(&page, &line).unwrap();
+        let mut cases = String::new();
+        for folder in ["e2e/kubernetes/cases", "e2e/kubernetes/cases/past"].map(in_checkout) {
+            cases.extend(
+                files(&folder).iter().map(|file| std::fs::read_to_string(folder.join(file)).unwrap()),
+            );
+        }
+        for folder in ON_KUBERNETES.into_iter().chain(OTHERS) {
+            for name in files(&in_checkout(FOLDER).join(folder)) {
+                let page = format!("{folder}/{name}");
+                let runners: Vec<_> =
+                    read(&page).unwrap().iter().map(|line| runner_of(&page, line).unwrap()).collect();
+                if runners.contains(&Runner::Kubernetes) {
+                    assert!(cases.contains(&format!("\"{page}\"")), "no case on Kubernetes runs {page}");
+                } else {
+                    assert!(OTHERS.contains(&folder), "{page} has no steps for Kubernetes");
+                }
             }
         }
     }
@@ -165,9 +200,16 @@ mod tests {
     #[test]
     fn a_command_without_a_test_is_refused() {
         let found = parse("## New\n```sh\nquorate status\n```\n").unwrap();
-        assert!(runner_of("back-up.md", &found[0]).is_err());
-        assert!(runner_of("take-a-site-out.md", &found[0]).is_err());
+        assert!(runner_of("operate/space.md", &found[0]).is_err());
+        assert!(runner_of("operate/uninstall.md", &found[0]).is_err());
         assert!(parse("```bash\nquorate status\n```\n").is_err());
+    }
+
+    #[test]
+    fn only_yaml_for_the_spec_is_a_step() {
+        let found = parse("```yaml\na: 1\n```\n```yaml\n# main.yaml\nspec:\n  b: 2\n```\ntext\n").unwrap();
+        let [spec] = found.as_slice() else { panic!("{found:?}") };
+        assert!(spec.is_spec() && spec.command == "# main.yaml\nspec:\n  b: 2", "{spec:?}");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::mesh;
 
 /// Where the federation of a case has its backups.
 pub(crate) const PLACE: &str = "s3://backups/main";
-/// The Secret with the credentials, as in `docs/how-to/drill.yaml`.
+/// The Secret with the credentials, as in `docs/backup/drill.yaml`.
 const SECRET: &str = "backups";
 /// How long the server may take to start, and a Job to end.
 const SOON: Duration = Duration::from_mins(3);
@@ -109,7 +109,7 @@ pub(crate) async fn secret(
 pub(crate) async fn drill(cluster: &Cluster) -> Result<Value> {
     let values = mesh::values(cluster, &[]);
     let etcd = values["members"]["etcdImages"]["3.6"].as_str().context("no image of etcd 3.6")?;
-    let text = std::fs::read_to_string(cluster.file("docs/how-to/drill.yaml"))?;
+    let text = std::fs::read_to_string(cluster.file("docs/backup/drill.yaml"))?;
     let ours = [
         ("ghcr.io/quorate/quorate:latest", "quorate.test/quorate:dev"),
         ("gcr.io/etcd-development/etcd:v3.6.16", etcd),

@@ -67,6 +67,7 @@ pub(crate) struct Case {
     exposure: Exposure,
     etcd_clusters: usize,
     loses_rights: bool,
+    namespace: Option<&'static str>,
     processors: usize,
     body: Body,
 }
@@ -81,6 +82,7 @@ impl Case {
             exposure,
             etcd_clusters: 1,
             loses_rights: false,
+            namespace: None,
             processors: 1,
             body,
         }
@@ -138,6 +140,11 @@ impl Case {
         Self { loses_rights: true, ..self }
     }
 
+    /// Its namespace has this name, as in the manual. Only fresh clusters are sure not to have one already.
+    pub(crate) const fn in_namespace(self, name: &'static str) -> Self {
+        Self { namespace: Some(name), ..self }
+    }
+
     /// Whether it is among the cases of the `gate`, the `usual` ones, or those with the tier for `load`.
     pub(crate) fn is_in(&self, selection: &str) -> bool {
         self.gate || selection == "load" || (selection == "usual" && self.needs != Needs::Load)
@@ -176,7 +183,7 @@ impl Case {
 
     fn new_namespace(&self) -> String {
         let subject = self.name.split("::").next().unwrap_or_default().replace('_', "-");
-        format!("{subject}-{:06x}", rand::random::<u32>() >> 8)
+        self.namespace.map_or_else(|| format!("{subject}-{:06x}", rand::random::<u32>() >> 8), str::to_owned)
     }
 
     fn is_overloaded(&self, error: &anyhow::Error) -> bool {

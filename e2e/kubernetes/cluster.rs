@@ -329,6 +329,7 @@ pub(crate) async fn run(mut command: Command, input: &str) -> Result<String> {
     }
     let output = tokio::time::timeout(Duration::from_mins(10), child.wait_with_output()).await??;
     if !output.status.success() {
+        eprint!("{}", String::from_utf8_lossy(&output.stdout));
         bail!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

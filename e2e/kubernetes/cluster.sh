@@ -384,16 +384,17 @@ repair() {
 }
 
 load() {
-  local node archive init
+  local node archive init ctr
   [[ $# -ge 1 ]] || usage
   recall
   for ((node = 1; node <= nodes; node++)); do
     running "$dir/pids/node-$node.init" || die "$name-$node is off: cluster.sh start $name"
     read -r init _ <"$dir/pids/node-$node.init"
+    ctr=(nsenter --target "$init" --mount --pid ctr --address /run/containerd/containerd.sock --namespace k8s.io)
     for archive in "$@"; do
-      nsenter --target "$init" --mount --pid ctr --address /run/containerd/containerd.sock --namespace k8s.io \
-        images import "$(realpath "$archive")" >/dev/null || die "$name-$node does not take $archive"
+      "${ctr[@]}" images import "$(realpath "$archive")" >/dev/null || die "$name-$node does not take $archive"
     done
+    name_images "${ctr[@]}"
   done
 }
 

@@ -28,3 +28,15 @@ pub(crate) async fn drain(cluster: &Cluster, pod: &str) -> Result<()> {
     cluster.kubectl(&["uncordon", node]).await?;
     drained.map(drop)
 }
+
+/// The process id of the first etcd of `main` in a cluster.
+pub(crate) fn etcd_of(cluster: &Cluster, namespace: &str) -> Result<i32> {
+    let flag =
+        format!("--initial-advertise-peer-urls=https://main-{}-0.{namespace}.svc:2380\0", cluster.name);
+    let is_etcd = |pid: &i32| {
+        std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&flag))
+    };
+    let mut pids =
+        std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.find(is_etcd).with_context(|| format!("{namespace} has no etcd in {}", cluster.name))
+}

@@ -45,6 +45,21 @@ programs_dir() {
   realpath "$QUORATE_KUBERNETES_BIN"
 }
 
+# name_images CTR...: gives the images of a node their other names. They are those of the README and of the chart's
+# defaults, and one for the next patch of a minor of etcd, of which there is only one image here.
+name_images() {
+  local image others version
+  version=$(sed -n 's/^appVersion: "\?\([^"]*\)"\?$/\1/p' "$root/charts/quorate/Chart.yaml")
+  for image in $("$@" images list --quiet); do
+    case $image in
+      quorate.test/etcd:*[0-9]) others=("$image-again" "gcr.io/etcd-development/etcd:v${image#*:}") ;;
+      quorate.test/quorate:dev | */quorate/quorate:"$version") others=("quorate.test/quorate:$version") ;;
+      *) continue ;;
+    esac
+    "$@" images tag --force "$image" "${others[@]}" >/dev/null || die "containerd does not name $image again"
+  done
+}
+
 # What `cluster.sh up` recorded about a cluster.
 read_cluster() { # FOLDER
   # shellcheck disable=SC2034

@@ -112,10 +112,7 @@ apiserver_ready() { "$programs/kubectl" --kubeconfig "$dir/kubeconfig" --request
 
 keep_running containerd containerd --config "$dir/containerd.toml"
 within 60 "$node: containerd" runtime_ready
-# The same under a second name: the next patch of a minor is another image, and there is only one of each here.
-for image in $(ctr images list --quiet | grep '^quorate.test/etcd:[0-9.]*$'); do
-  ctr images tag --force "$image" "$image-again" >/dev/null || die "$node: containerd does not name $image again"
-done
+name_images ctr
 
 # A kubelet without an API server retries at growing intervals.
 until apiserver_ready; do sleep 0.5; done

@@ -20,7 +20,7 @@ for suite in "$@"; do
   esac
 done
 if [[ -n $druid && ! (-x ${QUORATE_DRUID:-}/etcd-druid && -x ${QUORATE_DRUID:-}/etcd-wrapper) ]]; then
-  say "gardener: not shown: set QUORATE_DRUID to a folder with the programs etcd-druid and etcd-wrapper (docs/contributing/testing.md)"
+  say "gardener: not shown: set QUORATE_DRUID to a folder with the programs etcd-druid and etcd-wrapper (docs/internals/testing.md)"
   exit 77
 fi
 [[ $(id -u) -eq 0 ]] || die "gardener: network namespaces need root"

@@ -148,8 +148,8 @@ check_links() {
   local file target path anchor found=0
   while IFS=: read -r file target; do
     target=${target/RUNBOOKS/docs/runbooks}
-    [[ -e $target || -e $(dirname "$file")/$target || -e docs/how-to/$target ]] || { echo "$file: there is no $target"; found=1; }
-  done < <(git grep -IoE '(https?://[^ )"]*|[A-Za-z0-9_.][A-Za-z0-9_./-]*\.md\b)' -- . ':!*.snap' ':!e2e/charts/golden' ':!e2e/stack/*dist.sh' | grep -v ':https\?://' | sort -u)
+    [[ -e $target || -e $(dirname "$file")/$target || -e docs/$target || -e docs/reference/$target ]] || { echo "$file: there is no $target"; found=1; }
+  done < <(git grep -IoE '(https?://[^ )"]*|[A-Za-z0-9_.][A-Za-z0-9_./-]*\.md\b)' -- . ':!*.snap' ':!e2e/charts/golden' ':!e2e/stack/*dist.sh' ':!.github' | grep -v ':https\?://' | sort -u)
   while IFS=$'\t' read -r file target; do
     path=${target%%#*} anchor=${target#"$path"}
     path=${path:+$(dirname "$file")/$path}
@@ -163,6 +163,36 @@ check_links() {
     fi
   done < <(links)
   return "$found"
+}
+
+# Released programs and charts name these pages in messages, alerts and values.
+check_released_pages() {
+  local page found=0
+  while read -r page; do
+    [[ -f $page ]] || { echo "a release leads to $page, which has to stay"; found=1; }
+  done <e2e/released/pages.txt
+  return "$found"
+}
+
+# What a page for users must not have: the number or the commit of an earlier version of quorate, and the path of a test.
+not_for_users() { # FILE...
+  local version
+  version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)
+  grep -HnoP "(?<![\w.])(?!\Q$version\E\b)0\.\d+(\.\d+)?(?![.,]?\d| ?(m?s|[KMG]iB|cores|times)\b| ?%)|\b(6e158b4|472be08|fdb67fe7?)\b|\be2e/[\w./-]*|\bsrc/[\w./-]*tests[\w./-]*" "$@"
+}
+check_user_pages() {
+  local pages sample
+  mapfile -t pages < <(git ls-files README.md 'charts/*/README.md' certs/README.md 'docs/*.md' ':!docs/reference' ':!docs/internals')
+  sample=$(not_for_users <(echo 'before 0.2, 0.1.0 or 472be08 (e2e/a.rs), but not 10.0.0.1, 0.5 s or v0.37.1') | cut -d : -f 3 | xargs)
+  [[ $sample == '0.2 0.1.0 472be08 e2e/a.rs' ]] || { echo "the search is broken: it finds '$sample'"; return 1; }
+  not_for_users "${pages[@]}" || return 0
+  echo "earlier versions belong in docs/reference/versions.md, and tests in docs/reference/tested.md"
+  return 1
+}
+
+check_workflows() {
+  local actionlint
+  "$stack/setup.sh" shellcheck && actionlint=$("$stack/third-party.sh" actionlint) && "$actionlint" .github/workflows/*.yaml
 }
 
 # FILE<tab>TARGET of each link between pages, outside of code blocks.
@@ -210,7 +240,7 @@ check_words() {
   return "$found"
 }
 
-all=(fmt lock_file file_size links words no_unsafe scripts image_files pure_core layers imports subjects one_crypto one_build deny clippy generated)
+all=(fmt lock_file file_size links released_pages user_pages words no_unsafe scripts workflows image_files pure_core layers imports subjects one_crypto one_build deny clippy generated)
 [[ $# -gt 0 ]] || set -- "${all[@]}"
 for check in "$@"; do
   declare -F "check_$check" >/dev/null || die "no check $check; there are: ${all[*]}"
@@ -227,9 +257,9 @@ for check in "$@"; do
   start=$SECONDS
   # Inside a condition set -e does not work: a check has to return its failures, each one.
   if output=$("check_$check" 2>&1); then
-    printf 'ok    %-11s %3d s\n' "$check" $((SECONDS - start))
+    printf 'ok    %-14s %3d s\n' "$check" $((SECONDS - start))
   else
-    printf 'FAIL  %-11s %3d s\n' "$check" $((SECONDS - start))
+    printf 'FAIL  %-14s %3d s\n' "$check" $((SECONDS - start))
     printf '%s\n' "$output" | sed 's/^/      /' >&2
     failed+=("$check")
   fi

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants] [rsync] [shellcheck]: ensures that this machine has what building, testing
-# or linting needs (default: all of it but cluster and postgres, which are for the cases on Kubernetes, haproxy, mutants, rsync and shellcheck), and prints the folder of
+# setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants] [registry] [rsync] [shellcheck]: ensures that this machine has what building, testing
+# or linting needs (default: all of it but cluster and postgres, which are for the cases on Kubernetes, haproxy, mutants, registry, rsync and shellcheck), and prints the folder of
 # each cargo tool, for PATH. Existing programs are left alone; to check them takes a moment. System packages come from
 # apt where there is apt; the cargo tools are built into the cache, not into ~/.cargo.
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-# The same list as in docs/contributing: a compiler for aws-lc and zstd, protoc for our protocols and etcd's.
+# The same list as in docs/internals/README.md: a compiler for aws-lc and zstd, protoc for our protocols and etcd's.
 # libprotobuf-dev holds google/protobuf/*.proto, which etcd's protocols import.
 packages=(gcc libc6-dev protobuf-compiler libprotobuf-dev)
 # Tests create networks with faults, clocks that jump, and programs that are killed at each step.
 network_packages=(iproute2 iptables util-linux faketime strace curl openssl python3 zstd age)
 # The nodes of e2e/kubernetes: a container runtime, and what kubelet and kube-proxy call.
 cluster_packages=(containerd runc containernetworking-plugins iproute2 iptables nftables conntrack socat ethtool kmod util-linux openssl)
-# What the commands of docs/how-to call there; `script` of bsdutils gives them a terminal.
+# What the commands of the manual call there; `script` of bsdutils gives them a terminal.
 cluster_packages+=(curl jq bsdutils)
 
 nextest_version=0.9.151
@@ -58,6 +58,13 @@ missing_for_cluster() {
 missing_for_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo "PostgreSQL (initdb)"; }
 
 missing_for_haproxy() { have haproxy || echo haproxy; }
+
+missing_for_registry() {
+  local program
+  for program in docker-registry skopeo sudo; do
+    have "$program" || echo "$program"
+  done
+}
 
 missing_for_rsync() { have rsync || echo rsync; }
 
@@ -153,11 +160,12 @@ for part in "$@"; do
     cluster) install_without_service containerd missing_for_cluster "${cluster_packages[@]}" ;;
     haproxy) install_without_service haproxy missing_for_haproxy haproxy ;;
     postgres) install missing_for_postgres postgresql ;;
+    registry) install_without_service docker-registry missing_for_registry docker-registry skopeo sudo ;;
     rsync) install missing_for_rsync rsync ;;
     shellcheck) install missing_for_shellcheck shellcheck ;;
     nextest) nextest ;;
     deny) deny ;;
     mutants) mutants ;;
-    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants] [rsync] [shellcheck]" ;;
+    *) die "usage: setup.sh [build] [network] [nextest] [deny] [cluster] [postgres] [haproxy] [mutants] [registry] [rsync] [shellcheck]" ;;
   esac
 done

@@ -10,7 +10,7 @@ dist=${1:-$(target_dir)/dist}
 dist=$(cd "$dist" && pwd)
 (cd "$dist" && sha256sum --check --strict --quiet SHA256SUMS) || die "$dist is not what \`make dist\` wrote"
 case $(uname -m) in x86_64) name=amd64 ;; aarch64) name=arm64 ;; *) die "nothing is made for $(uname -m)" ;; esac
-"$stack/setup.sh" network >/dev/null
+"$stack/setup.sh" network registry >/dev/null
 etcd=$("$stack/etcd.sh" 3.6)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -25,9 +25,9 @@ try() { # NAME COMMAND...
 
 unit() {
   [[ $(readlink "$work/root/usr/bin/kubectl-quorate") == quorate ]] || return 1
-  # The how-to page for machines shows the same unit; only the path of the program differs.
+  # The page for machines shows the same unit; only the path of the program differs.
   diff <(grep -v '^Documentation\|^Condition' "$work/root/lib/systemd/system/quorate-agent.service") \
-    <(sed -n '/quorate-agent.service <</,/> END/s/^> \{0,1\}//p' "$root/docs/how-to/vm-bare-metal.md" | sed '/^END$/d; s|/usr/local/bin/|/usr/bin/|')
+    <(sed -n '/quorate-agent.service <</,/> END/s/^> \{0,1\}//p' "$root/docs/start/machines.md" | sed '/^END$/d; s|/usr/local/bin/|/usr/bin/|')
 }
 
 demo() {
@@ -37,10 +37,38 @@ demo() {
     tee "$work/demo" && tail -n 1 "$work/demo" | grep -q '^{'
 }
 
+# The commands of the README that follow `make dist`, in a network of their own with a registry, and over an empty /usr/local/bin.
+first_commands() {
+  local commands
+  commands=$(sed -n '/^make dist$/,/^skopeo /{/^make dist$/!p}' "$root/README.md")
+  mkdir -p "$work/checkout/target" "$work/.config/containers" && ln -s "$dist" "$work/checkout/target/dist"
+  printf 'version: 0.1\nstorage: {inmemory: {}}\nhttp: {addr: "127.0.0.1:5000"}\nlog: {level: error}\n' >"$work/registry.yaml"
+  printf '[[registry]]\nlocation = "127.0.0.1:5000"\ninsecure = true\n' >"$work/.config/containers/registries.conf"
+  (cd "$work/checkout" && HOME=$work unshare --net --mount bash -eu) <<END
+ip link set lo up
+mount -t tmpfs none /usr/local/bin
+docker-registry serve "$work/registry.yaml" &
+trap "kill \$!" EXIT
+curl --silent --fail --noproxy '*' --retry 20 --retry-delay 1 --retry-connrefused http://127.0.0.1:5000/v2/
+${commands//registry.example.com/127.0.0.1:5000}
+/usr/local/bin/kubectl-quorate version
+cmp <(skopeo inspect --config --raw oci-archive:target/dist/quorate-image-$name.tar) \\
+  <(skopeo inspect --config --raw "docker://127.0.0.1:5000/quorate:$(sed -n '1s/^# quorate //p' "$dist/CONTENTS.md")")
+END
+}
+
+trial() {
+  local code=0
+  "$stack/try.sh" >"$work/try" && bash -ec "$(<"$work/try"); kubectl quorate status --context north" | grep '3 of 3 voters alive' || code=1
+  "$root/e2e/kubernetes/down.sh" && return "$code"
+}
+
 dpkg-deb --extract "$dist/quorate_"*"_$name.deb" "$work/root"
 try "the unit of the package is that of the docs" unit
 try "the program runs alone" env -i "$dist/quorate-linux-$name" version
 try "the program of the package runs the demo" demo
+try "the README installs the program, and copies the image to a registry" first_commands
+try "make try gives three voters" trial
 try "the commands of the README give three voters, and one moves to a fourth cluster" \
   env QUORATE_DIST="$dist" QUORATE_BIN="$work/root/usr/bin/quorate" "$stack/kubernetes.sh" install::two_commands
 try "charts and image serve an etcd in three clusters" \

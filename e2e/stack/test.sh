@@ -64,6 +64,7 @@ fi
 needs() { grep -qE "$1" <<<"$names"; }
 ! needs ' compat::isolation::' || "$stack/released.sh" 472be08 >/dev/null
 ! needs ' compat::mixed_versions::' || "$stack/released.sh" >/dev/null
+! needs ' bootstrap::kubeadm::its_' || "$stack/build.sh" kubernetes >/dev/null
 ! needs ' cli::demo::| compat::(isolation|mixed_versions)::' || build quorate quorate-demo
 ! needs ' maintenance::upgrade::(patch|ladder|lost_disk|checks)::' || "$stack/build.sh" 3.6.17 3.7.4 >/dev/null
 ! needs ' (snapshot|backup)::|^quorate-(snapshot|link)' || "$stack/build.sh" gofakes3 bbolt >/dev/null

@@ -32,9 +32,6 @@ pub struct Limit {
     pub figure: String,
     /// What it measures.
     pub what: String,
-    /// Whether the README shows it.
-    #[serde(default)]
-    pub readme: bool,
     at_most: Option<f64>,
     at_least: Option<f64>,
     /// What the product should reach, in the form of the limit. A figure that misses only this fails nothing.

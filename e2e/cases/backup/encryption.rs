@@ -56,7 +56,7 @@ fn rotation(minor: Minor) -> Result<Outcome> {
                 ("main.key", key),
                 ("FILE.qseg", file),
             ];
-            page::adapted("encrypt-backups.md", Runner::Backups, &texts)
+            page::adapted("backup/encryption.md", Runner::Backups, &texts)
         };
         let encrypt = |key: &str| {
             let [generate, _, _] = documented(key, "")?;

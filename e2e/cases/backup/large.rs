@@ -1,5 +1,6 @@
 //! An etcd so large that its members apply no write while they read all of their data.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,12 +12,15 @@ use rustix::process::Signal;
 
 use quorate_harness::federation::TestFederation;
 
+use crate::support::operator::{eventually, operate};
+
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
     &[Suite::Scenarios],
     &[
         Case::new("large_data_are_never_read_whole", large).gate(&[Minor::V3_6]),
         Case::new("large_backups_are_slow", slow).on(&[Minor::V3_6]).gate(&[Minor::V3_6]),
+        Case::new("large_data_are_rolled_back", rollback).on(&[Minor::V3_6]),
     ],
 );
 
@@ -92,6 +96,49 @@ fn slow(minor: Minor) -> Result<Outcome> {
 
         federation.verify_backups(&next, revision).await?;
         federation.end(&THREE, 0..).await
+    })
+}
+
+/// Prints the figures of docs/reference/measurements.md. `QUORATE_MIB` is the size of the data.
+fn rollback(minor: Minor) -> Result<Outcome> {
+    let mib = std::env::var("QUORATE_MIB").map_or(Ok(48), |text| text.parse())?;
+    operate(minor, &THREE, async |operator| {
+        operator.raise(&["etcd: {quotaBytes: 4Gi}"]).await?;
+        let client = operator.client("east").await?;
+        for number in 0..mib {
+            let value: Vec<u8> = (0..65_536).flat_map(|_| rand::random::<u128>().to_le_bytes()).collect();
+            eventually(async || Ok(client.put(&format!("large/{number}"), value.clone()).await?)).await?;
+        }
+        let at = format!("--revision={}", client.barrier().await?);
+        operator.fill("late", 1).await?;
+        operator.save_now("east").await?;
+        let begun = operator.now();
+        operator.json("east", &["recover", &at, "--dry-run"]).await?;
+        eprintln!("the dry run takes {:?}", operator.now().saturating_sub(begun));
+        let (last, pause) = (Cell::new(operator.now()), Cell::new(Duration::ZERO));
+        let write = async |site| -> Result<()> {
+            loop {
+                let client = operator.client(site).await?.with_deadline(Duration::from_secs(1));
+                if client.put("tick", "").await.is_ok() {
+                    pause.set(pause.get().max(operator.now().saturating_sub(last.replace(operator.now()))));
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let (begun, flags) = (operator.now(), [at.as_str()]);
+        tokio::select! {
+            failed = futures::future::try_join_all(THREE.map(&write)) => failed.map(drop)?,
+            done = operator.recover(&flags) => done.map(drop)?,
+        }
+        eprintln!(
+            "the rollback takes {:?}, with {:?} without writes",
+            operator.now().saturating_sub(begun),
+            pause.get()
+        );
+        operator.has(&[("late", 0)]).await?;
+        let count = operator.ctl("east", &["get", "--prefix", "large/", "--count-only", "-w=fields"]).await?;
+        ensure!(count.contains(&format!("\"Count\" : {mib}\n")), "{count}");
+        Ok(())
     })
 }
 

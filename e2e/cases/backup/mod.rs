@@ -9,6 +9,7 @@ mod history;
 mod large;
 mod leases;
 mod past;
+mod proofs;
 mod recovery;
 mod source;
 
@@ -24,6 +25,7 @@ pub(crate) const CASES: &[Cases] = &[
     leases::CASES,
     recovery::CASES,
     past::CASES,
+    proofs::CASES,
     source::CASES,
     encryption::CASES,
 ];

@@ -109,7 +109,7 @@ async fn inspected(operator: &Operator, at: &str, revision: i64) -> Result<()> {
         ("--at 8:00", at),
         ("--to 8:15", &to),
     ];
-    let lines = page::adapted("go-back.md", Runner::Backups, &texts)?;
+    let lines = page::adapted("backup/go-back.md", Runner::Backups, &texts)?;
     let [diff, history, keys, get] = lines.each_ref().map(|line| line.split(' ').skip(1).collect::<Vec<_>>());
     let diff = operator.json("east", &diff).await?;
     ensure!(column(&diff, "change") == ["deleted", "changed", "deleted", "created"], "{diff}");

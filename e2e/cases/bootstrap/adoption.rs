@@ -109,6 +109,13 @@ fn given_back(minor: Minor) -> Result<Outcome> {
                     && status.decision == "Done"
             };
             federation.until(mode, |all| all.len() == THREE.len() && all.values().all(there)).await?;
+            if own > 0 {
+                let is_saved =
+                    |status: &Status| status.backup.revision.is_some() && status.endpoints.len() == own;
+                federation
+                    .until("a backup beside an external leader", |all| all.values().all(is_saved))
+                    .await?;
+            }
         }
         federation.mesh.sites.iter().try_for_each(|site| site.apply(&file(), &manifest))?;
         federation.settled(&THREE).await?;
@@ -137,8 +144,11 @@ async fn dry_run(federation: &TestFederation, external: &ExternalEtcd) -> Result
         reported["clusterId"].as_str() == Some(&external.cluster_id().await?),
         "another cluster: {reported:#}"
     );
-    // Three learners, three promotions, a transfer of leadership, the removal.
-    ensure!(reported["plan"].as_array().map(Vec::len) == Some(8), "not the whole plan: {reported:#}");
+    // Three learners, three promotions, a transfer of leadership, and only on request the removal.
+    let replacing = report(&external.adopt(site, &ca.cert, &["--peer-ca-key", &key, "--replace"]).await?)?;
+    for (reported, steps) in [(&reported, 7), (&replacing, 8)] {
+        ensure!(reported["plan"].as_array().map(Vec::len) == Some(steps), "not the whole plan: {reported:#}");
+    }
     for reported in [report(&refused)?, reported] {
         ensure!(reported["written"].as_array().is_some_and(Vec::is_empty), "it has written: {reported:#}");
     }
@@ -150,10 +160,10 @@ async fn dry_run(federation: &TestFederation, external: &ExternalEtcd) -> Result
     Ok(())
 }
 
-/// Runs the commands of docs/how-to/adopt.md: the check, and an adoption in which no agent has the key of the CA.
+/// Runs the commands of docs/operate/adopt.md: the check, and an adoption in which no agent has the key of the CA.
 fn as_documented(minor: Minor) -> Result<Outcome> {
     beside(minor, 1, |federation, external| async move {
-        let lines = page::commands("adopt.md", Runner::Adoption)?;
+        let lines = page::commands("operate/adopt.md", Runner::Adoption)?;
         let [check, prepare, sign] = lines.as_slice() else { bail!("not three commands: {lines:?}") };
         let cluster = external.cluster_id().await?;
         let site = federation.site("west")?;
@@ -173,7 +183,7 @@ fn as_documented(minor: Minor) -> Result<Outcome> {
         let written = site.manifests().join(format!("{}.yaml", file()));
         shell(&home, &check)?;
         ensure!(!written.exists(), "the check applied a manifest");
-        shell(&home, &check.replace("--peer-ca-key peer-ca.key", "--yes"))?;
+        shell(&home, &check.replace("--peer-ca-key peer-ca.key", "--replace --yes"))?;
         apply_elsewhere(&federation, "west", &std::fs::read_to_string(written)?)?;
 
         let folder = site.state().join("adopt").join(file());

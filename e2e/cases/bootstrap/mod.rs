@@ -4,6 +4,7 @@ mod absence;
 mod adoption;
 mod deletion;
 mod identity;
+mod kubeadm;
 mod layouts;
 mod partition;
 mod recreation;
@@ -15,6 +16,7 @@ pub(crate) const CASES: &[Cases] = &[
     adoption::CASES,
     deletion::CASES,
     identity::CASES,
+    kubeadm::CASES,
     layouts::CASES,
     partition::CASES,
     recreation::CASES,

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/how-to` for machines as the pages have them, in network namespaces with their own
+//! Runs the commands of the manual for machines as the pages have them, in network namespaces with their own
 //! `/etc`, `/var/lib`, `/opt` and `/usr/local/bin`.
 
 use std::fmt::Write as _;
@@ -286,9 +286,6 @@ impl Machines {
             self.invite(old, "quorate mesh invite --config /etc/quorate/quorate.yaml").await?;
             self.accept(new, "quorate mesh accept --config /etc/quorate/quorate.yaml <token>").await?;
         }
-        for site in ["east", "west", "north"] {
-            self.good(site, "systemctl restart quorate-agent").await?;
-        }
         for site in ["south", "center"] {
             self.good(site, "systemctl enable --now quorate-agent").await?;
         }
@@ -319,16 +316,16 @@ fn every_command(_: Minor) -> Result<Outcome> {
     net::within(&net, |net| async move {
         let folder = tempfile::Builder::new().prefix("quorate-how-to-").tempdir()?;
         let machines = Machines::new(net, folder.path().to_owned())?;
-        machines.page("vm-bare-metal.md", &["east", "west", "north"]).await?;
+        machines.page("start/machines.md", &["east", "west", "north"]).await?;
         machines.good("east", ALL_REACHABLE).await?;
         machines.vote(&["east", "north", "west"]).await?;
         // The next page begins with an existing backup.
         machines.good("east", FIRST_BACKUP).await?;
-        machines.page("back-up.md", &["east", "west", "north"]).await?;
+        machines.page("backup/automatic.md", &["east", "west", "north"]).await?;
         machines.enlarge().await?;
-        machines.page("move.md", &SITES).await?;
+        machines.page("operate/move.md", &SITES).await?;
         machines.vote(&["center", "east", "south"]).await?;
-        machines.page("shrink.md", &SITES).await?;
+        machines.page("operate/scale.md", &SITES).await?;
         machines.vote(&["east", "north", "west"]).await?;
         Ok(Outcome { voters: 3, ..Outcome::default() })
     })

@@ -68,7 +68,7 @@ async fn all_write(sites: &Sites, writers: &[&str], since: Duration) -> Result<(
         eventually(async || Ok(client.with_deadline(Duration::from_secs(1)).put("everywhere", "").await?))
             .await?;
     }
-    eprintln!("all sites write after {:?}", sites.now().saturating_sub(since));
+    eprintln!("{writers:?} write within 1 s after {:?}", sites.now().saturating_sub(since));
     Ok(())
 }
 
@@ -207,6 +207,10 @@ fn slow_disks(minor: Minor) -> Result<Outcome> {
         disks.push(SlowDisk::of(&federation.etcd_at(&leader).await?, SLOW)?);
         let begun = federation.now();
         federation.until_executor("a leader with a faster disk", |status| took_over(status, "Disk")).await?;
+        let others: Vec<_> = THREE.into_iter().filter(|site| *site != leader).collect();
+        all_write(&federation, &others, begun).await?;
+        federation.client(&leader).await?.with_deadline(Duration::from_secs(5)).put("slow", "").await?;
+        eprintln!("the slow site writes after {:?}", federation.now().saturating_sub(begun));
         all_write(&federation, &THREE, begun).await?;
         prints(
             &federation,

@@ -61,7 +61,7 @@ fn s38(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// Voters by domain, and the margin that is left after the loss of the largest one (docs/design/rules.md): one more
+/// Voters by domain, and the margin that is left after the loss of the largest one (docs/internals/rules.md): one more
 /// member may be lost where it is above zero.
 const LAYOUTS: [(&[usize], i64); 9] = [
     (&[1, 1, 1], 0),

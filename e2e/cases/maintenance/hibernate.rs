@@ -51,7 +51,7 @@ fn absent(minor: Minor) -> Result<Outcome> {
         federation.until("a sealed backup", |now| now.values().all(sealed)).await?;
         let revision = stopped(&federation).await?.context("no revision")?;
         let last = key(federation.writer.acknowledged() - 1);
-        run(&federation, ("hibernate.md", 0), 0, &["ibernated", &revision.to_string()]).await?;
+        run(&federation, ("operate/hibernate.md", 0), 0, &["ibernated", &revision.to_string()]).await?;
         let mut holders = 0;
         for site in THREE {
             let journal = federation.backups(site).await?;

@@ -25,7 +25,7 @@ pub(super) const CASES: Cases = Cases::of(
     ],
 );
 
-const PAGE: &str = "rotate-certificates.md";
+const PAGE: &str = "operate/rotate-certificates.md";
 const ROTATE: (&str, usize) = (PAGE, 0);
 const CONTINUE: (&str, usize) = (PAGE, 1);
 const STATUS: (&str, usize) = (PAGE, 2);

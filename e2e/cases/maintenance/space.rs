@@ -41,8 +41,8 @@ const PAGE: u64 = 4_096;
 const BATCH: u64 = 128;
 const SMALL: &str = "etcd: {quotaBytes: 67108864}";
 const OFF: &str = "maintenance: {defragmentation: \"Off\"}";
-const SHOW: (&str, usize) = ("space.md", 0);
-const RECLAIM: (&str, usize) = ("space.md", 1);
+const SHOW: (&str, usize) = ("operate/space.md", 0);
+const RECLAIM: (&str, usize) = ("operate/space.md", 1);
 
 async fn client(federation: &TestFederation) -> Result<EtcdClient> {
     Ok(federation.site("east")?.client().await?.with_deadline(WAIT_TIMEOUT))

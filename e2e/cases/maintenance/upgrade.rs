@@ -135,7 +135,7 @@ fn lost_disk(minor: Minor) -> Result<Outcome> {
 
 /// Runs the command of the how-to page at north.
 async fn ask(federation: &TestFederation, code: i32, words: &[&str]) -> Result<()> {
-    planned::run(federation, ("upgrade-etcd.md", 0), code, words).await
+    planned::run(federation, ("operate/upgrade-etcd.md", 0), code, words).await
 }
 
 fn checks(minor: Minor) -> Result<Outcome> {

@@ -32,7 +32,7 @@ fn held(minor: Minor) -> Result<Outcome> {
         let next =
             |status: &Status| status.maintenance.as_ref().is_some_and(|planned| planned.next.is_some());
         federation.until("the next window", |now| now.values().all(next)).await?;
-        run(&federation, ("maintenance-windows.md", 0), 0, &["Restart", "window"]).await?;
+        run(&federation, ("operate/maintenance-windows.md", 0), 0, &["Restart", "window"]).await?;
         ensure!(federation.etcds() == etcds, "an etcd was restarted: {:#?}", federation.events());
         // It started 13 hours ago: the offset of a federation lies in its first half.
         apply(&federation, &[&quota, &window(11, 20)?])?;

@@ -19,7 +19,7 @@ pub(super) const CASES: Cases = Cases::of(
     ],
 );
 
-/// How long an even number of voters may last (docs/design/rules.md).
+/// How long an even number of voters may last (docs/internals/rules.md).
 const EVEN: Duration = Duration::from_mins(1);
 const REPLACED: [&str; 3] = ["LearnerAdded", "LearnerPromoted", "VoterRemoved"];
 

@@ -1,4 +1,4 @@
-//! A machine is destroyed, and another one is set up afterwards: docs/how-to/replace-a-lost-site.md.
+//! A machine is destroyed, and another one is set up afterwards: docs/operate/replace-a-lost-site.md.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ fn command(sites: &Sites, line: &Line, new: &str, token: &str) -> Result<Command
 
 /// Runs the commands of the page. `remedy` is the command that the status has named, if any.
 async fn connect(sites: &Sites, new: &str, remedy: Option<&str>) -> Result<()> {
-    for pair in page::commands("replace-a-lost-site.md", Runner::LostMachine)?.chunks(2) {
+    for pair in page::commands("operate/replace-a-lost-site.md", Runner::LostMachine)?.chunks(2) {
         let [invite, accept] = pair else { bail!("an invitation is not accepted: {pair:?}") };
         ensure!(
             remedy.is_none_or(|remedy| invite.command.starts_with(remedy)),

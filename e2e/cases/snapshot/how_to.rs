@@ -1,4 +1,4 @@
-//! Runs the commands of docs/how-to/back-up-any-etcd.md for an etcd without an agent. A folder stands for the bucket.
+//! Runs the commands of docs/backup/any-etcd.md for an etcd without an agent. A folder stands for the bucket.
 
 use anyhow::{Result, ensure};
 use quorate_harness::case::{Cases, Minor, Suite};
@@ -28,7 +28,7 @@ fn back_up_and_restore_as_documented(lab: &Lab) -> Result<usize> {
     let file = lab.file("main.db");
     lab.ctl(&source, &[own.as_slice(), &["snapshot", "save", &file]].concat())?.done()?;
     let programs = lab.programs().display().to_string();
-    for (number, line) in page::commands("back-up-any-etcd.md", Runner::PlainEtcd)?.iter().enumerate() {
+    for (number, line) in page::commands("backup/any-etcd.md", Runner::PlainEtcd)?.iter().enumerate() {
         let name = format!("restored-{number}");
         let command = line
             .command

@@ -259,9 +259,9 @@ fn a_host_restores_with_etcdutl(lab: &Lab) -> Result<usize> {
     equal(lab, &hosts, &[("before", 20)])
 }
 
-/// Runs the commands of docs/how-to/back-up-any-etcd.md. Only addresses and folders are replaced.
+/// Runs the commands of docs/backup/any-etcd.md. Only addresses and folders are replaced.
 fn three_hosts_as_documented(lab: &Lab) -> Result<usize> {
-    let lines = page::commands("back-up-any-etcd.md", Runner::ThreeHosts)?;
+    let lines = page::commands("backup/any-etcd.md", Runner::ThreeHosts)?;
     let commands: Vec<String> = lines.into_iter().map(|line| line.command).collect();
     let source = lab.one("source")?;
     lab.fill(&source, "before", 20)?;

@@ -1392,6 +1392,35 @@ spec:
             summary: etcd {{ $labels.federation }} has lost its quorum
             description: Fewer voters of {{ $labels.federation }} are alive than a majority needs. It accepts no writes, and quorate changes no membership until members are back.
             runbook_url: https://runbooks.example.com/quorate/quorum-lost.md
+        - alert: QuorateEpochConflict
+          expr: quorate_unresolved{reason="EpochConflict"} == 1
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: two etcd clusters serve {{ $labels.federation }}
+            description: Two etcd clusters of {{ $labels.federation }} accept writes. The writes of one of them will be lost.
+            runbook_url: https://runbooks.example.com/quorate/quorum-lost.md
+        # quorate replaces a single follower with other data within minutes.
+        - alert: QuorateDivergentData
+          expr: quorate_unresolved{reason="DivergentData"} == 1
+          for: 10m
+          labels:
+            severity: critical
+          annotations:
+            summary: the members of etcd {{ $labels.federation }} have different data
+            description: Clients of {{ $labels.federation }} get different answers from different members.
+            runbook_url: https://runbooks.example.com/quorate/divergent-data.md
+        # The reasons that are left out have alerts of their own.
+        - alert: QuorateStalled
+          expr: quorate_unresolved{reason!~"EpochConflict|DivergentData|QuorumLost|LostMemberUnconfirmed"} == 1
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: etcd {{ $labels.federation }} waits for a person ({{ $labels.reason }})
+            description: quorate has waited with the reason {{ $labels.reason }} for 15 minutes. The status of {{ $labels.federation }} names the place and the remedy.
+            runbook_url: https://runbooks.example.com/quorate/alerts/stalled.md
         # A single voter, and two voters while scaling up to three, have no fault tolerance even if all are alive.
         - alert: QuorateNoMargin
           expr: quorate_margin == 0 and quorate_voters_alive < quorate_voters

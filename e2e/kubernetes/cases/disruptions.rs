@@ -1,5 +1,5 @@
 //! Nodes are drained, in one cluster and in two at once: a member is evicted once the federation can spare it, and no
-//! sooner (docs/design/rules.md).
+//! sooner (docs/internals/rules.md).
 
 use std::time::Duration;
 

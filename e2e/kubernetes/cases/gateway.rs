@@ -1,4 +1,4 @@
-//! One address and port for each cluster, and none for a federation within one (docs/how-to/network.md).
+//! One address and port for each cluster, and none for a federation within one (docs/operate/network.md).
 
 use std::time::Duration;
 
@@ -190,7 +190,7 @@ fn unexposed(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         ensure!(found.0 == ["LoadBalancer quorate-gateway"] && found.1.is_empty(), "there are {found:?}");
         tokio::try_join!(east.apply(&shared), west.apply(&shared))?;
         mesh::until_settled(&clusters[..2], MAIN, 1, SOON).await?;
-        // A member accepts the applications of an added cluster from its next start on (docs/how-to/kubernetes.md).
+        // A member accepts the applications of an added cluster from its next start on (docs/reference/clients.md).
         east.kubectl(&["delete", "pod", &mesh::pod(east), "-n", namespace()]).await?;
         until("a write from a cluster without a member", SOON, async || {
             application::put(west, MAIN, "key").await.map(Some)

@@ -12,7 +12,7 @@ use crate::case::{Case, Measured};
 use crate::cilium::Cilium;
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
-use crate::terminal::{INSTALL, Terminal, own};
+use crate::terminal::{INSTALL, Terminal};
 use crate::writes::Writes;
 use crate::{application, issuer};
 
@@ -21,8 +21,11 @@ const SOON: Duration = Duration::from_mins(5);
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::fresh("install::two_commands_give_three_voters_and_one_moves_to_a_fourth_cluster", readme),
+    Case::fresh("install::two_commands_give_three_voters_and_one_moves_to_a_fourth_cluster", readme)
+        .in_namespace("etcd"),
     Case::fresh("install::through_git_with_the_roots_of_an_own_authority", through_git),
+    // Helm deletes the roles while the agents still run.
+    Case::fresh("install::nothing_is_left_after_uninstalling", uninstall).loses_rights(),
     Case::shared("install::of_the_last_release_keeps_values_and_objects", upgraded).on_node_ports(),
 ];
 
@@ -57,8 +60,9 @@ fn readme(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 .find_map(|block| block.strip_prefix(kind))
                 .context("no such block in the README")
         };
-        terminal.write("main.yaml", &own(block("yaml\n")?))?;
-        let (commands, clock): (Vec<_>, _) = (block("sh\n")?.lines().collect(), Clock::start());
+        terminal.write("main.yaml", block("yaml\n")?)?;
+        let commands = format!("kubectl {}", block("sh\nkubectl ")?);
+        let (commands, clock): (Vec<_>, _) = (commands.lines().collect(), Clock::start());
         ensure!(commands.len() == 2, "the README has {commands:?}");
         for command in commands {
             terminal.run(command).await?;
@@ -75,17 +79,11 @@ fn readme(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         try_join_all(judges.iter_mut().map(Cilium::every_port_has_a_backend)).await?;
         drop(judges);
 
-        // The quick start repeats both commands.
-        let (before, mut output) = (pods(east).await?, String::new());
-        for line in page::commands("quick-start.md", Runner::Kubernetes)? {
-            output = terminal
-                .run(&line.command.replace("gcr.io/etcd-development/etcd:v", "quorate.test/etcd:"))
-                .await?;
-        }
-        ensure!(
-            output.contains("OK") && pods(east).await? == before,
-            "no key was written, or pods were replaced"
-        );
+        // The quick start repeats both commands, and so does an upgrade to the same version.
+        let before = pods(east).await?;
+        terminal.follow("start/kubernetes.md", &["OK\n"]).await?;
+        terminal.follow("operate/upgrade-quorate.md", &[env!("CARGO_PKG_VERSION")]).await?;
+        ensure!(pods(east).await? == before, "pods were replaced");
         application::get(&clusters[2], MAIN, "greeting").await?;
 
         south.recreate().await?;
@@ -123,11 +121,9 @@ async fn move_to(clusters: &[Cluster], south: &Cluster) -> Result<Measured> {
     let (terminal, mut writes) =
         (Terminal::open(&clusters[0]).await?, Writes::start(&clusters[..2], MAIN).await?);
     let after = [&clusters[0], &clusters[1], south].map(Clone::clone);
-    terminal.write("main.yaml", &mesh::federation(MAIN, &after, &json!({})).to_string())?;
+    terminal.write("main.yaml", &mesh::federation(MAIN, clusters, &json!({})).to_string())?;
     terminal.refuses("kubectl quorate mesh remove north --via east", "its member main-north-0").await?;
-    for line in page::commands("mesh.md", Runner::Kubernetes)? {
-        terminal.run(&line.command).await?;
-    }
+    terminal.follow("operate/move.md", &["main-south-0"]).await?;
     mesh::until_settled(&after, MAIN, 3, SOON).await?;
     let trusted = south.names(SYSTEM, "configmap", "quorate.dev/kind=peer-bundle").await?;
     ensure!(trusted == ["quorate-bundle-east", "quorate-bundle-west"], "south trusts {trusted:?}");
@@ -138,8 +134,8 @@ async fn move_to(clusters: &[Cluster], south: &Cluster) -> Result<Measured> {
 fn through_git(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let (east, terminal) = (&clusters[0], Terminal::open(&clusters[0]).await?);
-        let lines = page::commands("gitops.md", Runner::Kubernetes)?;
-        let [write, deploy] = lines.as_slice() else { anyhow::bail!("the page has {lines:?}") };
+        let lines = page::commands("operate/gitops.md", Runner::Kubernetes)?;
+        let [write, deploy, check] = lines.as_slice() else { anyhow::bail!("the page has {lines:?}") };
         terminal
             .run(&format!("{} -f 'east={}'", write.command, east.file("certs/openssl/values.yaml").display()))
             .await?;
@@ -163,7 +159,26 @@ fn through_git(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measure
         )?;
         terminal.run("openssl x509 -in root.crt -noout -issuer | grep company").await?;
         mesh::main(&clusters).await?;
+        terminal.run(&check.command).await?;
         Writes::start(&clusters, MAIN).await?.kept().await
+    }
+    .boxed_local()
+}
+
+fn uninstall(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    const KINDS: &str = "all,pvc,secrets,configmaps,namespaces,crds,clusterroles,clusterrolebindings,\
+                         validatingadmissionpolicies,validatingadmissionpolicybindings";
+    async move {
+        mesh::ready(&clusters).await?;
+        mesh::main(&clusters).await?;
+        Terminal::open(&clusters[0]).await?.follow("operate/uninstall.md", &[]).await?;
+        for cluster in &clusters {
+            let all = cluster.kubectl(&["get", KINDS, "-A", "-o", "name"]).await?;
+            let left: Vec<_> =
+                all.lines().filter(|name| name.contains("quorate") || name.contains("main-")).collect();
+            ensure!(left.is_empty(), "{} still has {left:?}", cluster.name);
+        }
+        Ok(Measured::default())
     }
     .boxed_local()
 }

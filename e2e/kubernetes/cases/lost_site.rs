@@ -1,4 +1,4 @@
-//! A cluster is destroyed and installed again: docs/how-to/replace-a-lost-site.md.
+//! A cluster is destroyed and installed again: docs/operate/replace-a-lost-site.md.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, MAIN};
 use crate::namespaces;
+use crate::terminal::{INSTALL, Terminal};
 use crate::writes::Writes;
 
 /// How long each step may take.
@@ -24,6 +25,8 @@ const LOGS: [&str; 6] = ["logs", "-n", SYSTEM, "-l", "app.kubernetes.io/name=quo
 pub(crate) const CASES: &[Case] = &[
     Case::alone("lost_site::a_cluster_is_installed_again", |clusters| rebuilt(clusters, Accept::Command)),
     Case::alone("lost_site::changed_bundles_accept_it", |clusters| rebuilt(clusters, Accept::Bundles)),
+    // The next case could not use a cluster with another address.
+    Case::fresh("lost_site::mesh_install_replaces_it_at_another_address", by_mesh_install),
 ];
 
 /// How the operator accepts the new roots.
@@ -90,7 +93,9 @@ fn rebuilt(clusters: Vec<Cluster>, accept: Accept) -> LocalBoxFuture<'static, Re
             Ok(command.filter(|_| status["reason"]["code"] == "RootsDiffer").map(str::to_owned))
         });
         let (remedy, folder) = (remedy.await?, tempfile::tempdir()?);
-        let command = page::commands("replace-a-lost-site.md", Runner::Kubernetes)?.remove(0).command;
+        let lines = page::commands("operate/replace-a-lost-site.md", Runner::Kubernetes)?;
+        let command = lines.into_iter().map(|line| line.command).find(|line| line.contains("mesh connect"));
+        let command = command.context("the page does not accept the roots")?;
         ensure!(
             command.starts_with(&format!("kubectl {remedy} ")),
             "the page has another command than {remedy}"
@@ -132,6 +137,32 @@ fn rebuilt(clusters: Vec<Cluster>, accept: Accept) -> LocalBoxFuture<'static, Re
             figures: json!({"rebuilt_cluster_s": took_s, "dropped_requests": dropped}),
             ..measured
         })
+    }
+    .boxed_local()
+}
+
+fn by_mesh_install(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+    async move {
+        mesh::ready(&clusters).await?;
+        mesh::main(&clusters).await?;
+        for forgets_the_flag in [false, true] {
+            let writes = Writes::start(&clusters[..2], MAIN).await?;
+            clusters[2].recreate().await?;
+            // The new cluster has other credentials.
+            let terminal = Terminal::open(&clusters[0]).await?;
+            terminal
+                .write("main.yaml", &mesh::federation(MAIN, &clusters, &json!({"members": 3})).to_string())?;
+            terminal
+                .refuses(&format!("{INSTALL} --replace south"), "--replace: there is no cluster south")
+                .await?;
+            if forgets_the_flag {
+                terminal.refuses(INSTALL, "roots of an earlier installation").await?;
+            }
+            terminal.follow("operate/replace-a-lost-site.md", &["3 of 3 voters alive"]).await?;
+            mesh::until_settled(&clusters, MAIN, 3, HEALED).await?;
+            writes.kept().await?;
+        }
+        Writes::start(&clusters, MAIN).await?.kept().await.map(|_| Measured::default())
     }
     .boxed_local()
 }

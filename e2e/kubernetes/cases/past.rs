@@ -48,7 +48,7 @@ fn outlives(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>>
             try_join_all(clusters.iter().map(|cluster| bucket::secret(cluster, namespace(), "bucket", bucket.environment()))).await?;
             let (file, own) = (folder.path().join("key").display().to_string(), format!("-n {}", namespace()));
             let texts = [("main-backup-key", "keys"), ("-n etcd", &own), ("main.key", &file)];
-            let [create] = page::adapted("encrypt-backups.md", Runner::Kubernetes, &texts)?;
+            let [create] = page::adapted("backup/encryption.md", Runner::Kubernetes, &texts)?;
             clusters[1].kubectl(&create.split(' ').skip(1).collect::<Vec<_>>()).await
         };
         let read = async |command: &str, uid: &Value| {
@@ -113,7 +113,7 @@ fn documented_restore(home: &Path) -> Result<String> {
         ("--name a", ""),
         ("--initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380,c=https://10.0.0.3:2380", ""),
     ];
-    Ok(page::adapted::<5>("back-up-the-cluster.md", Runner::Kubernetes, &texts)?.join("\n"))
+    Ok(page::adapted::<5>("backup/cluster-etcd.md", Runner::Kubernetes, &texts)?.join("\n"))
 }
 
 fn own_etcd(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {

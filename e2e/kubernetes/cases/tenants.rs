@@ -19,7 +19,7 @@ use crate::case::{Case, Measured};
 use crate::cluster::{Cluster, SYSTEM, namespace, until};
 use crate::mesh::{self, Exposure, MAIN};
 use crate::writes::Writes;
-use crate::{namespaces, users};
+use crate::{faults, namespaces, users};
 
 /// How long each step may take.
 const SOON: Duration = Duration::from_mins(6);
@@ -169,13 +169,7 @@ async fn servers(cluster: &Cluster, namespace: &str, host: &str, pairs: &KeyPair
 
 /// Any process in the pod of the other tenant's member can ask its proxy, which leads only to that tenant's members.
 async fn only_to_own_members(clusters: &[Cluster]) -> Result<()> {
-    let flag = format!("--initial-advertise-peer-urls=https://main-east-0.{}.svc:2380\0", other());
-    let is_etcd = |pid: &i32| {
-        std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.contains(&flag))
-    };
-    let mut pids =
-        std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let etcd = pids.find(is_etcd).context("the other tenant has no etcd")?;
+    let etcd = faults::etcd_of(&clusters[0], &other())?;
     let own = format!("main-west-0.{}.svc", other());
     ensure!(proxy::status(etcd, &format!("CONNECT {own}:2380"))? == 200, "it does not lead to {own}");
     let mut refused =
@@ -246,7 +240,8 @@ fn hostile(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> 
 async fn isolate(clusters: &[Cluster], writes: &mut Writes) -> Result<Result<usize>> {
     let (east, folder) = (&clusters[0], tempfile::tempdir()?);
     east.prepare_shell(folder.path()).await?;
-    let command = page::commands("isolate.md", Runner::Kubernetes)?.remove(0).command + " --grace 20";
+    let command =
+        page::commands("reference/versions.md", Runner::Kubernetes)?.remove(0).command + " --grace 20";
     let leaves = async || {
         let secrets = try_join_all(
             clusters.iter().map(|cluster| cluster.get(namespace(), "secret", "main-client-tls")),

@@ -55,7 +55,7 @@ func (s *shoot) remove(objects ...client.Object) step {
 	}
 }
 
-// wayBack follows docs/how-to/gardener-migration.md. A restore begins another etcd cluster.
+// wayBack follows docs/gardener/migrate.md. A restore begins another etcd cluster.
 func (s *shoot) wayBack(ctx context.Context) error {
 	object, err := s.main.Get(ctx)
 	if err != nil {

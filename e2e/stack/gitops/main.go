@@ -13,6 +13,7 @@ import (
 	"github.com/fluxcd/cli-utils/pkg/kstatus/polling"
 	"github.com/fluxcd/pkg/ssa"
 	"github.com/fluxcd/pkg/ssa/utils"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/config"
@@ -33,6 +34,7 @@ func main() {
 	cluster := flag.String("context", "", "the context in the kubeconfig")
 	folder := flag.String("scripts", "packaging/gitops", "the folder with the checks for Argo CD and Karmada")
 	timeout := flag.Duration("timeout", 5*time.Minute, "the time limit of the wait")
+	override := flag.String("override-manager", "", "a field manager whose fields are removed, as with this flag of Flux")
 	flag.Parse()
 
 	ctx, object, scripts := context.Background(), must(utils.ReadObject(os.Stdin)), readScripts(*folder)
@@ -53,7 +55,14 @@ func main() {
 
 	owner := ssa.Owner{Field: "kustomize-controller", Group: "kustomize.toolkit.fluxcd.io"}
 	flux := ssa.NewResourceManager(api, polling.NewStatusPoller(api, api.RESTMapper(), polling.Options{}), owner)
-	must(flux.Apply(ctx, object, ssa.DefaultApplyOptions()))
+	options := ssa.DefaultApplyOptions()
+	if *override != "" {
+		options.Cleanup.FieldManagers = []ssa.FieldManager{
+			{Name: *override, OperationType: metav1.ManagedFieldsOperationApply},
+			{Name: *override, OperationType: metav1.ManagedFieldsOperationUpdate},
+		}
+	}
+	must(flux.Apply(ctx, object, options))
 	result := map[string]any{}
 	if err := flux.Wait([]*unstructured.Unstructured{object}, ssa.WaitOptions{Interval: time.Second, Timeout: *timeout, FailFast: true}); err != nil {
 		result["error"] = err.Error()

@@ -13,7 +13,7 @@ use quorate_api::config::{Key, SiteConfig};
 use quorate_api::crd;
 use quorate_cli::cmd::explain::{self, placeholders};
 use quorate_cli::failure::EXIT_CODES;
-use quorate_core::reason::{Code, Rule};
+use quorate_core::reason::Code;
 use serde_json::Value;
 
 fn main() -> Result<()> {
@@ -32,7 +32,6 @@ fn main() -> Result<()> {
 fn files() -> Result<Vec<(String, String)>> {
     let one = |path: &str, content: String| (path.to_owned(), content);
     Ok(vec![
-        one("README.md", limits::readme()?),
         one("docs/reference/limits.md", limits::page()?),
         one("docs/reference/cli.md", cli()),
         one("docs/reference/reasons.md", reasons()),
@@ -142,13 +141,9 @@ fn cell(text: &str) -> String {
 fn reasons() -> String {
     let mut text = format!(
         "{NOTE}# Reasons\n\nWhy quorate waits or refuses. The same codes are in conditions, events, metrics, logs and \
-         `-o json`. `quorate explain REASON` also shows what quorate does automatically and which commands show more.\n\n\
-         ## Rules\n\n| rule | |\n| --- | --- |\n"
+         `-o json`. `quorate explain REASON` also shows what quorate does automatically and which commands show more. \
+         [Rules](rules.md) has what the numbers such as I3 stand for.\n"
     );
-    for rule in Rule::ALL {
-        let _ = writeln!(text, "| {rule} | {} |", rule.title());
-    }
-    text.push_str("\n## All reasons\n");
     let mut all = Code::ALL.to_vec();
     all.sort_by_key(|code| code.name());
     for code in all {
@@ -160,7 +155,7 @@ fn reasons() -> String {
 /// The section of a reason in the reference.
 fn section(code: Code) -> String {
     let rule = code.rule().map(|rule| format!(" Rule {rule}.")).unwrap_or_default();
-    let mut text = format!("### {}\n\n{}{rule}\n\n", code.name(), sentence(&explain::meaning(code)));
+    let mut text = format!("## {}\n\n{}{rule}\n\n", code.name(), sentence(&explain::meaning(code)));
     let _ = writeln!(text, "* Message: `{}`", placeholders(code.template()));
     let _ = writeln!(text, "* Remedy: {}", placeholders(code.remedy()).replace('<', "\\<"));
     if let Some(runbook) = code.runbook() {
@@ -206,7 +201,7 @@ fn crd_page() -> String {
          condition `Saved`.\n",
     );
     fields(&crd::snapshot_definition(), "###", &mut text);
-    text.push_str("\n## EtcdUser\n\nA user of an etcd, and a Secret with its credentials: [Connect applications](../how-to/connect-applications.md).\n");
+    text.push_str("\n## EtcdUser\n\nA user of an etcd, and a Secret with its credentials: [Connect applications](../operate/connect-applications.md).\n");
     fields(&crd::user_definition(), "###", &mut text);
     text
 }
@@ -265,7 +260,11 @@ fn metrics() -> String {
 /// A status of which only the name matters.
 fn example() -> quorate_core::condition::Status {
     let (namespace, name) = ("namespace".to_owned(), "name".to_owned());
-    quorate_core::condition::Status { namespace, name, ..Default::default() }
+    // Some series exist only while something is wrong.
+    let reason = Code::MemberSlow.name().to_owned();
+    let warnings = vec![quorate_core::federation::status::Warning { reason, ..Default::default() }];
+    let reason = Some(Code::QuorumLost.into());
+    quorate_core::condition::Status { namespace, name, warnings, reason, ..Default::default() }
 }
 
 /// Calls `row` for every field below an object schema, outer ones first.

@@ -169,9 +169,9 @@ mod tests {
         let mut before = Code::default();
         before.add(
             "e2e/kubernetes/cases/install.rs",
-            br#"// docs/how-to/network.md: page::commands("mesh.md")"#,
+            br#"// docs/operate/network.md: page::commands("operate/move.md")"#,
         );
-        before.add(LIST_OF_PAGES, br#""network.md" | "mesh.md""#);
+        before.add(LIST_OF_PAGES, br#""operate/network.md" | "operate/move.md""#);
         let mut after = before.clone();
         after.add(path, b"changed");
         let due: Vec<_> = ALL.into_iter().filter(|case| before.key(case) != after.key(case)).collect();
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn shared_code_and_unknown_files_count_for_every_case() {
         for path in
-            ["src/core/ballot.rs", "Cargo.lock", "e2e/stack/lib.sh", "new/file", "docs/how-to/drill.yaml"]
+            ["src/core/ballot.rs", "Cargo.lock", "e2e/stack/lib.sh", "new/file", "docs/backup/drill.yaml"]
         {
             assert_eq!(due_after(path), ALL, "{path}");
         }
@@ -210,8 +210,8 @@ mod tests {
 
     #[test]
     fn a_page_counts_for_the_cases_that_run_it() {
-        assert_eq!(due_after("docs/how-to/mesh.md"), [INSTALL, "charts", UNIT_TESTS]);
-        assert_eq!(due_after("docs/how-to/network.md"), ["charts", UNIT_TESTS]);
+        assert_eq!(due_after("docs/operate/move.md"), [INSTALL, "charts", UNIT_TESTS]);
+        assert_eq!(due_after("docs/operate/network.md"), ["charts", UNIT_TESTS]);
         assert_eq!(due_after("CHANGELOG.md"), ["charts", UNIT_TESTS]);
     }
 

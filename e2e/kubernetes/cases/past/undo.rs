@@ -94,7 +94,7 @@ pub(super) fn case(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Mea
             ("/registry/", &server::prefix(east)),
             ("--at 8:00", &at),
         ];
-        let [undo, recover] = page::adapted("go-back.md", Runner::Kubernetes, &texts)?;
+        let [undo, recover] = page::adapted("backup/go-back.md", Runner::Kubernetes, &texts)?;
         let undo: Vec<_> = undo.split(' ').chain(["--yes", "-o=json"]).collect();
         let (done, seen) =
             tokio::try_join!(east.quorate(&undo), added.err_into().try_collect::<BTreeSet<_>>())?;
