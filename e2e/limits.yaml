@@ -65,6 +65,7 @@
     - {figure: drained_gap_ms, at_most: 1000, target: 500, what: longest time without a created object while the node of the local member is drained}
     - {figure: killed_gap_ms, at_most: 3000, what: longest time without a created object when the local member is killed}
     - {figure: leader_cluster_off_gap_ms, at_most: 5000, what: longest time without a created object when the cluster of the leader is switched off}
+    - {figure: site_off_gap_ms, at_most: 5000, what: longest time without a created object when one of two clusters or their tiebreaker is switched off}
     - {figure: slowest_heal_s, at_most: 15, what: time until the agent has created a deleted object again}
 
 - name: demo

@@ -53,7 +53,7 @@ mesh:
   # -- The other clusters: `name`, `endpoint` (host:port of its mesh Service) and, if known already, `bundle`: its CA roots
   # as PEM, `agent`, `peer` and `client`. Certificates only, never a key. `kubectl quorate mesh connect` adds what is missing:
   # the bundle, and as the endpoint the address of that cluster's load balancer. An entry for this cluster is ignored, so one list serves all.
-  # `alternatives` lists further endpoints of a cluster, such as its other nodes.
+  # `alternatives` lists further endpoints of a cluster, such as its other nodes. `machine: true` marks a site that is no cluster.
   peers: []
   # - name: west
   #   endpoint: west.example.com:8443

@@ -39,7 +39,8 @@ pub struct Line {
     pub refused: bool,
     /// The command with all its lines.
     pub command: String,
-    section: String,
+    /// The heading above it.
+    pub section: String,
 }
 
 impl Line {
@@ -76,7 +77,10 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
     Ok(match (page, line.section.as_str()) {
         ("start/install.md" | "start/try-it.md", _) => Runner::Packages,
         _ if in_cluster || line.is_spec() => Runner::Kubernetes,
-        (_, "On Kubernetes") | ("start/kubernetes.md" | "backup/cluster-etcd.md", _) => Runner::Kubernetes,
+        (_, "On Kubernetes")
+        | ("start/kubernetes.md" | "backup/cluster-etcd.md" | "operate/two-data-centres.md", _) => {
+            Runner::Kubernetes
+        }
         ("start/machines.md" | "operate/move.md" | "operate/scale.md" | "backup/automatic.md", _) => {
             Runner::Machines
         }

@@ -12,6 +12,7 @@ mod cluster;
 mod dns;
 mod faults;
 mod issuer;
+mod machine;
 mod mesh;
 mod namespaces;
 mod own;

@@ -37,6 +37,11 @@ impl<'a> Terminal<'a> {
         Ok(std::fs::write(self.folder.path().join(file), text)?)
     }
 
+    /// Its working folder.
+    pub(crate) fn folder(&self) -> &std::path::Path {
+        self.folder.path()
+    }
+
     /// Runs a line with the registry and the namespace of the case. A `mesh install` that names no image also gets
     /// the images and sizes of the other cases.
     pub(crate) async fn run(&self, line: &str) -> Result<String> {
@@ -88,7 +93,7 @@ impl<'a> Terminal<'a> {
         Ok(())
     }
 
-    async fn step(&self, command: &str) -> Result<String> {
+    pub(crate) async fn step(&self, command: &str) -> Result<String> {
         if command.contains("quorate doctor") {
             return until(command, HEALTHY, async || self.run(command).await.map(Some)).await;
         }

@@ -267,7 +267,11 @@ impl Registry {
             state_dir: config.state_dir.clone(),
             manifests: config.manifests.clone(),
             peers: (mesh.peers().iter())
-                .map(|peer| PeerReport { trusted: tls.trusts(peer.as_str()), ..mesh.contact(peer) })
+                .map(|peer| PeerReport {
+                    machine: config.peers.iter().any(|one| one.machine && one.site == *peer),
+                    trusted: tls.trusts(peer.as_str()),
+                    ..mesh.contact(peer)
+                })
                 .collect(),
             certificates: expiries.map(certificate).collect(),
             problems: [self.problems(), tls.problems()].concat(),

@@ -103,6 +103,12 @@ impl StateFolder {
         Ok(Self { root: root.to_owned(), _lock: lock })
     }
 
+    /// Replaces the identity, for a site that nothing relies on yet.
+    pub fn identify(&self, identity: &SiteIdentity) -> Result<(), Error> {
+        durable::write(&self.root.join(SITE_FILE), SITE, identity)?;
+        Ok(())
+    }
+
     /// The federations that have a folder here.
     pub fn federations(&self) -> Vec<FederationKey> {
         let Ok(entries) = fs::read_dir(self.root.join("federations")) else { return Vec::new() };

@@ -47,9 +47,13 @@ impl Routes {
         Self { networks: networks.to_vec(), members: endpoints.into_iter().map(route).collect() }
     }
 
-    /// The published addresses of a member.
-    pub fn to(&self, url: &PeerUrl) -> Option<&[String]> {
-        self.members.iter().find(|route| route.leads_to(url)).map(|route| route.addresses.as_slice())
+    /// The published addresses of a member. While its peer URL gets another port it has both, and each URL leads to its own.
+    pub fn to(&self, url: &PeerUrl) -> Option<Vec<String>> {
+        let all = &self.members.iter().find(|route| route.leads_to(url))?.addresses;
+        let has_port =
+            |address: &&String| address.rsplit(':').next().and_then(|port| port.parse().ok()) == url.port();
+        let own: Vec<String> = all.iter().filter(has_port).cloned().collect();
+        Some(if own.is_empty() { all.clone() } else { own })
     }
 
     /// The routes of `earlier` to members for which these have none, for example because their agent is down.
@@ -88,4 +92,17 @@ fn no_site_can_name_an_address_of_this_host_or_outside_the_networks() {
     }
     assert!(permitted(&[], "192.0.2.1") && permitted(&["192.0.2.0/24"], "192.0.2.1"));
     assert!(!permitted(&["10.0.0.0/8"], "192.0.2.1"));
+}
+
+#[test]
+fn a_url_leads_to_the_addresses_with_its_port_or_else_to_all() {
+    let addresses = vec!["10.0.0.1:2380".to_owned(), "10.0.0.1:2680".to_owned()];
+    let routes = Routes {
+        networks: Vec::new(),
+        members: vec![Route { slot: "a".into(), addresses: addresses.clone() }],
+    };
+    let to = |url: &str| routes.to(&PeerUrl(url.into()));
+    assert_eq!(to("https://a.example.com:2680").as_deref(), addresses.get(1..));
+    assert_eq!(to("https://a.example.com:1"), Some(addresses));
+    assert_eq!(to("https://b.example.com:2380"), None);
 }

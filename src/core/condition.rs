@@ -269,7 +269,9 @@ pub fn endpoints(view: &View, desired: &Desired, reported: &[(MemberId, String)]
     let has_own = view
         .voters()
         .any(|m| !m.external() && m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)));
-    let voter = |id: MemberId| view.member(id).is_some_and(|m| !(m.learner || has_own && m.external()));
+    let voter = |id: MemberId| {
+        view.member(id).is_some_and(|m| !(m.learner || m.tiebreaker || has_own && m.external()))
+    };
     let leaves = |id: MemberId| view.slow.contains(&id) || safety::leaving(view, desired).any(|m| m.id == id);
     let mut all: Vec<(bool, &String)> =
         reported.iter().filter(|(id, _)| voter(*id)).map(|(id, url)| (leaves(*id), url)).collect();

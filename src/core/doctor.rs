@@ -4,6 +4,7 @@
 mod mesh;
 #[cfg(test)]
 mod tests;
+mod tiebreaker;
 
 use std::path::PathBuf;
 
@@ -235,6 +236,7 @@ pub fn examine(facts: &Facts) -> Vec<Finding> {
         if let Some(view) = &federation.view {
             found.extend(links(&federation.status, view));
             found.extend(member_versions(&federation.status));
+            found.extend(tiebreaker::distance(&federation.status, view));
         }
     }
     found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));

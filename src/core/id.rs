@@ -415,6 +415,11 @@ impl fmt::Display for Slot {
 pub struct PeerUrl(pub SmolStr);
 
 impl PeerUrl {
+    /// Whether its host is the name of a Service, which only Kubernetes clusters resolve.
+    pub fn is_service(&self) -> bool {
+        self.host().rsplit('.').next() == Some("svc")
+    }
+
     /// Whether it is `https://host:port` and nothing else. etcd does not check the URL in a member update: with a path
     /// after the port, even if only `/`, every other member exits when it applies the update, and again at each start.
     pub fn is_plain(&self) -> bool {

@@ -41,6 +41,9 @@ pub struct BundleIndex {
     pub users: BTreeMap<Digest, bool>,
     /// Their certificates, which stay trusted while their site is unreachable.
     pub user_roots: UserRoots,
+    /// The roots that verify servers and no client, which a tiebreaker gets. Each with whether the bundle has it now.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub closed: BTreeMap<Digest, bool>,
 }
 
 /// How far a change of the bundles has come at one member.
@@ -70,21 +73,28 @@ impl Delivery {
 pub struct BundleState {
     /// The name constraints.
     pub constraints: Delivery,
-    /// The CAs of users.
+    /// The CAs of users, and whether applications are admitted at all.
     pub users: Delivery,
     /// Those of them whose clients it admits.
     pub admitted: Vec<Digest>,
 }
 
 impl BundleIndex {
+    /// Whether the bundle admits no application.
+    pub fn is_closed(&self) -> bool {
+        self.closed.values().any(|now| *now)
+    }
+
     /// The answer of a supervisor, with the roots of the sites in place of the constrained ones.
     pub fn resolve(&self, held: &MemberRoots) -> MemberRoots {
         let constrained = |roots: &[Digest]| {
             roots.iter().any(|root| self.constrained.contains_key(root))
                 && !self.constrained.values().any(|root| roots.contains(root))
         };
-        let users =
-            |roots: &[Digest]| self.users.iter().all(|(root, trusted)| roots.contains(root) == *trusted);
+        let users = |roots: &[Digest]| {
+            self.users.iter().all(|(root, trusted)| roots.contains(root) == *trusted)
+                && roots.iter().any(|root| self.closed.contains_key(root)) == self.is_closed()
+        };
         let original =
             |roots: &[Digest]| roots.iter().map(|root| *self.constrained.get(root).unwrap_or(root)).collect();
         MemberRoots {
@@ -197,6 +207,7 @@ pub fn distrusting(view: &View, root: Digest) -> Option<&SiteName> {
     let trusts = |o: &SiteObservation| o.admission.as_ref().is_some_and(|a| a.admitted.contains(&root));
     hosts(view)
         .filter_map(|(_, observation)| observation)
+        .filter(|o| !view.members.iter().any(|m| m.tiebreaker && m.site() == Some(&o.site)))
         .filter(serves)
         .find(|o| !trusts(o))
         .map(|o| &o.site)

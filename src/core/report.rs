@@ -54,6 +54,9 @@ pub struct PeerReport {
     pub name: String,
     /// The address that the local agent connects to.
     pub endpoint: String,
+    /// The configuration of this agent says that it runs on a machine, which no context of kubectl leads to.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub machine: bool,
     /// A root certificate of its site is trusted here.
     pub trusted: bool,
     /// Milliseconds since its last message; none if there was none.

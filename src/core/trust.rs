@@ -68,7 +68,9 @@ pub fn trusted_by_all(view: &View, site: &SiteName) -> bool {
 /// whose roots a voter has not read come last: the applications have hardly read these roots either. Slow
 /// members come before these, and after all others.
 pub fn fallbacks(view: &View, own: &SiteName) -> Vec<Slot> {
-    let alive = view.voters().filter(|m| m.liveness.alive() && !m.external() && m.site() != Some(own));
+    let alive = view
+        .voters()
+        .filter(|m| m.liveness.alive() && !m.external() && !m.tiebreaker && m.site() != Some(own));
     let rank = |m: &MemberView| {
         (m.site().is_some_and(|site| distrusting(view, site).is_some()), view.slow.contains(&m.id))
     };

@@ -148,8 +148,16 @@ impl Peers {
     fn way(&self, url: &PeerUrl) -> Way {
         let known = self.known.borrow();
         let (networks, own) = (known.routes.networks.clone(), self.options.bind);
-        let published = known.routes.to(url).unwrap_or_default().to_vec();
-        Way { published, permits: Some(Arc::new(move |ip| permits(&networks, own, ip))) }
+        Way::to(
+            url,
+            known.routes.to(url).unwrap_or_default(),
+            Arc::new(move |ip| permits(&networks, own, ip)),
+        )
+    }
+
+    /// Whether the site of a member has published its address.
+    pub(crate) fn has_route(&self, url: &PeerUrl) -> bool {
+        self.known.borrow().routes.to(url).is_some_and(|addresses| !addresses.is_empty())
     }
 
     /// Whether a member has this URL. For one that is not known the other members are asked too: a member that has

@@ -154,6 +154,7 @@ impl World {
         if !agent.dies {
             self.question(s, agent);
             self.judge_quorum(s, agent);
+            self.judge_routes(s, agent);
             if self.options.backups {
                 self.judge_claims(agent);
             }

@@ -100,7 +100,7 @@ pub fn play_with(
 ) -> Report {
     let drawn = if given.is_none() { faults_of(seed) } else { Vec::new() };
     let faults = given.unwrap_or(&drawn);
-    let scenario = scenario.or_else(|| Scenario::draw(&mut Rng::new(seed, 1)));
+    let scenario = scenario.or_else(|| Some(Scenario::draw(&mut Rng::new(seed, 1))?.vary_roles(seed)));
     let Some(scenario) = scenario else { return nothing(seed) };
     let name = scenario.name;
     let mut world = World::begin(seed, scenario, options, trace);
@@ -123,6 +123,9 @@ pub fn play_with(
     }
     if world.violations.is_empty() {
         super::half_broken::epilogue(&mut world);
+    }
+    if world.violations.is_empty() {
+        super::tiebreaker::epilogue(&mut world);
     }
     if world.clusters.iter().any(|cluster| !cluster.leader_holds_everything()) {
         world.violate("no acknowledged write is lost", "the leader lacks an acknowledged write".to_owned());

@@ -80,7 +80,7 @@ impl Env for Host<'_> {
         let followed =
             site.volumes.iter().enumerate().filter(|(v, volume)| volume.supervised && follows >> v & 1 == 1);
         let others = world.names.iter().enumerate().filter(|(other, _)| *other != s);
-        let near = Distance { rtt_us: world.setup.rtt_us, least_us: world.setup.rtt_us };
+        let distance = |to| Distance { rtt_us: world.rtt_us(s, to), least_us: world.rtt_us(s, to) };
         let report = |(v, volume): (usize, &Volume)| match &volume.stale {
             Some((until, report)) if world.now < *until => MemberReport::clone(report),
             _ => volume.report(world.dir(s, v)),
@@ -105,7 +105,10 @@ impl Env for Host<'_> {
             maintenance: site.maintenance,
             mesh: others
                 .map(|(other, name)| {
-                    (name.clone(), (!world.sites[other].gone && world.connected(s, other)).then_some(near))
+                    (
+                        name.clone(),
+                        (!world.sites[other].gone && world.connected(s, other)).then(|| distance(other)),
+                    )
                 })
                 .collect(),
             backups: self.backups(),

@@ -347,6 +347,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
         | Rule::I20
         | Rule::I21
         | Rule::I22
+        | Rule::I23
         | Rule::I27
         | Rule::I28
         | Rule::I30 => {

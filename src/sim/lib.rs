@@ -43,6 +43,7 @@ mod space;
 mod strike;
 #[cfg(test)]
 mod tests;
+mod tiebreaker;
 mod tokens;
 pub mod truth;
 mod versions;

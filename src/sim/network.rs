@@ -120,7 +120,7 @@ impl World {
             let delay = self.links.delay();
             self.schedule(delay, Event::Deliver { from, to, message: Box::new(message.clone()) });
         }
-        let delay = self.links.delay() + self.setup.rtt_ms() / 2;
+        let delay = self.links.delay() + u64::from(self.rtt_us(from, to) / 2_000);
         self.schedule(delay, Event::Deliver { from, to, message: Box::new(message) });
     }
 

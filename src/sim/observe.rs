@@ -62,7 +62,7 @@ impl World {
     }
 
     pub(crate) fn probe(&self, s: usize, target: &Target) -> Option<u32> {
-        self.answering(s, target).map(|_| self.setup.rtt_us)
+        self.answering(s, target).map(|node| self.rtt_us(s, node.site))
     }
 
     /// Whether a member was started with the port of the URL to which it moves.

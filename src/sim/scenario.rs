@@ -50,6 +50,8 @@ pub struct Scenario {
     pub loses: bool,
     /// The voters of the external etcd that the first site declares; none = there is none.
     pub external: usize,
+    /// The site that is a tiebreaker in every spec that gives it one voter.
+    pub tiebreaker: Option<usize>,
 }
 
 fn names(count: usize) -> Vec<SiteName> {
@@ -66,6 +68,7 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
             zones: (zones.len() == 3).then_some(zones).filter(|_| clusters.len() == 1 && *members == 3),
             preferred: None,
             lost_members: None,
+            role: None,
         })
     };
     Spec {
@@ -159,6 +162,7 @@ impl Scenario {
             loses: !changes && name != "birth",
             external: 0,
             key,
+            tiebreaker: None,
         })
     }
 }
@@ -384,7 +388,7 @@ impl World {
 
     pub(crate) fn apply_spec(&mut self, cr: Arc<Cr>) {
         self.note(|| format!("the user wants {} voters: {:?}", cr.layout.voters(), cr.layout.slots), None);
-        self.scenario.current = Some(self.hibernating(self.versioned(cr)));
+        self.scenario.current = Some(self.scenario.with_roles(self.hibernating(self.versioned(cr))));
         for s in 0..self.sites.len() {
             let ms = self.clients.below(2_500);
             self.schedule(ms, Event::Apply(s));

@@ -203,6 +203,9 @@ peers:
     {{- with .alternatives }}
     alternatives: {{ toJson . }}
     {{- end }}
+    {{- if .machine }}
+    machine: true
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- with .Values.mesh.peerCIDRs }}

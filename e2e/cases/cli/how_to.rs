@@ -242,13 +242,9 @@ impl Machines {
     /// Sets up two more machines, as the first page describes.
     async fn enlarge(&self) -> Result<()> {
         let address = |site: &str| self.net.address(site);
-        let mut hosts = String::new();
-        for site in SITES {
-            writeln!(hosts, "{} main-{site}-0.{site}.example.net", address(site)?)?;
-        }
         for site in SITES {
             let new = ["south", "center"].contains(&site);
-            std::fs::write(self.machine(site).join("etc/hosts"), format!("127.0.0.1 localhost\n{hosts}"))?;
+
             if new {
                 let mesh =
                     self.mesh.lock().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default();

@@ -7,9 +7,12 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::programs::released;
 use quorate_harness::sites::{FOUR, Sites, THREE, backup_folder, on_sites};
+use quorate_harness::socket;
 use quorate_harness::watch::Statuses;
 
 use quorate_harness::federation::TestFederation;
+
+use crate::support::operator::eventually;
 
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
@@ -24,6 +27,9 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("old_leaves_and_returns::move", |minor| beside(minor, "west", swap)).on(&[Minor::V3_6]),
         Case::new("old_leads::backup", |minor| beside(minor, "east", backup)).on(&[Minor::V3_6]),
         Case::new("old_follows::backup", |minor| beside(minor, "north", backup)).on(&[Minor::V3_6]),
+        Case::new("old_leads::a_joiner_waits_for_its_name", |minor| beside(minor, "east", nameless))
+            .on(&[Minor::V3_6]),
+        Case::new("old_follows::refuses_a_role", |minor| beside(minor, "north", role)).on(&[Minor::V3_6]),
         Case::new("old_leads::records", |minor| beside(minor, "east", records)).on(&[Minor::V3_6]),
     ],
 );
@@ -122,5 +128,45 @@ async fn records(federation: &TestFederation) -> Result<()> {
     ensure!(federation.members().intersection(&ids).count() == 2, "an intact member was replaced");
     let rebuilt = federation.history().into_iter().find(|logged| logged.event == "RecordRecovered");
     ensure!(rebuilt.is_none(), "a record was not read: {rebuilt:?}");
+    Ok(())
+}
+
+/// The old program publishes no address. The status has the name that a joiner lacks, and the join goes on once it resolves.
+async fn nameless(federation: &TestFederation) -> Result<()> {
+    let hosts = federation.site("south")?.hosts();
+    let (known, there) = (std::fs::read_to_string(&hosts)?, ["east", "north", "south"]);
+    federation.forget_name("south", "east")?;
+    federation.apply_voters(&there)?;
+    federation.reported(&["PeerDNSUnresolved", "main-east-0.east.quorate.test", "south"]).await?;
+    ensure!(federation.etcds_at("south").is_empty(), "etcd was started without the name of the leader");
+    federation.writes().await?;
+    std::fs::write(hosts, known)?;
+    federation.settled(&there).await?;
+    federation.change(&federation.spec(&THREE, &[]), &THREE).await
+}
+
+/// The old program names the field that it does not know, and never takes that file for the one without it.
+async fn role(federation: &TestFederation) -> Result<()> {
+    let (members, before) = (federation.members(), federation.generation());
+    let digest = |now: &Statuses, site: &str| now.get(site).and_then(|status| status.digest);
+    let old = digest(&federation.watch.statuses(), "north");
+    federation.apply(&federation.spec(&["east", "north, role: Tiebreaker", "west"], &[]))?;
+    eventually(async || {
+        let (_, report) = socket::get(&federation.site("north")?.socket(), "/v1/site").await?;
+        let problems = serde_json::from_slice::<serde_json::Value>(&report)?["problems"].to_string();
+        ensure!(problems.contains("clusters[1].role"), "{problems}");
+        Ok(())
+    })
+    .await?;
+    federation.effective(&["east".to_owned(), "west".to_owned()], before).await?;
+    federation.reported(&["east: SpecAgreed=False", "north"]).await?;
+    federation.writes().await?;
+    let now = federation.watch.statuses();
+    ensure!(
+        digest(&now, "north") == old && digest(&now, "east") != old,
+        "north has taken the role for something else"
+    );
+    federation.change(&federation.spec(&THREE, &[]), &THREE).await?;
+    ensure!(federation.members() == members, "a member was replaced");
     Ok(())
 }

@@ -11,6 +11,7 @@ mod scaling;
 mod site_removal;
 mod steps;
 mod swap;
+mod tiebreaker;
 mod two_federations;
 
 use quorate_harness::case::Cases;
@@ -27,5 +28,6 @@ pub(crate) const CASES: &[Cases] = &[
     site_removal::CASES,
     steps::CASES,
     swap::CASES,
+    tiebreaker::CASES,
     two_federations::CASES,
 ];

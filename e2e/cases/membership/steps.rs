@@ -68,26 +68,19 @@ fn s09(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// S10: the new member cannot resolve the name of another one. The status contains that name, no etcd is started that
-/// would exit again, and the join continues once the name resolves.
+/// S10: the new member cannot resolve the name of another one, and joins by the address that its site has published.
+/// `compat::mixed_versions` has the case of a site that publishes none.
 fn s10(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &FOUR, |sites| async move {
         let federation = TestFederation::three(sites).await?;
         let [leader, other, _] = federation.leader_and_followers().await?;
-        let south = federation.site("south")?;
-        let name = format!("main-{leader}-0.{leader}.quorate.test");
-        let known = std::fs::read_to_string(south.hosts())?;
-        let without: Vec<&str> = known.lines().filter(|line| !line.contains(&name)).collect();
-        ensure!(without.len() + 1 == known.lines().count(), "{name} is not in the hosts file of south");
-        std::fs::write(south.hosts(), without.join("\n") + "\n")?;
+        federation.forget_name("south", &leader)?;
         federation.watch.from_now();
         let desired = [leader.as_str(), other.as_str(), "south"];
         federation.apply_voters(&desired)?;
-        federation.reported(&["PeerDNSUnresolved", &name, "south"]).await?;
-        ensure!(federation.etcds_at("south").is_empty(), "etcd was started without the name of the leader");
-        federation.writes().await?;
-        std::fs::write(south.hosts(), known)?;
         federation.settled(&desired).await?;
+        ensure!(!federation.watch.has_reported(&["PeerDNSUnresolved"]), "the join has waited for the name");
+        ensure!(!federation.observer.etcd_logged("failed to resolve"), "etcd has waited for the name");
         federation.end(&desired, 0..).await
     })
 }

@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{FEDERATION, Sites};
-use crate::mesh::{MESH_PORT, Site};
+use crate::mesh::{MESH_PORT, Site, TRUST_DOMAIN};
 use crate::wan::Wan;
 
 impl Sites {
@@ -27,6 +27,15 @@ impl Sites {
             self.mesh.configure(site, &peers)?;
         }
         Ok(self.keep(wan))
+    }
+
+    /// Removes the names of the members of a site from the hosts file of another one.
+    pub fn forget_name(&self, at: &str, of: &str) -> Result<()> {
+        let (file, name) = (self.site(at)?.hosts(), format!(".{of}.{TRUST_DOMAIN}"));
+        let known = std::fs::read_to_string(&file)?;
+        ensure!(known.contains(&name), "{name} is not in the hosts file of {at}");
+        let others: String = known.split_inclusive('\n').filter(|line| !line.contains(&name)).collect();
+        Ok(std::fs::write(file, others)?)
     }
 
     /// Makes a site distrust another one, for processes that start later. [`Self::trust_again`] restores the trust.

@@ -4,6 +4,7 @@
 mod healing;
 mod patroni;
 mod prefixes;
+mod tiebreaker;
 mod user;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,8 @@ pub(crate) const CASES: &[Case] = &[
     Case::healthy("applications::go_on_while_members_are_added_and_removed", scaled),
     Case::healthy("applications::go_on_when_their_member_is_killed", killed),
     Case::healthy("applications::go_on_without_the_cluster_of_the_leader", leader),
+    Case::fresh("applications::go_on_with_two_clusters_and_a_tiebreaker", tiebreaker::losses),
+    Case::fresh("applications::a_machine_is_rebuilt_rotated_and_removed", tiebreaker::life_cycle),
     Case::shared("applications::whatever_the_agent_made_comes_back", healing::case).gate(),
     Case::shared("applications::two_api_servers_cannot_read_each_other", prefixes::case),
     Case::shared("applications::patroni_keeps_its_primary_without_a_cluster", patroni::case),
@@ -64,6 +67,11 @@ struct Applications<'a> {
 impl<'a> Applications<'a> {
     async fn start(clusters: &'a [Cluster], figure: Figure) -> Result<Self> {
         mesh::main(clusters).await?;
+        Self::beside(clusters, figure).await
+    }
+
+    /// The same for an existing federation.
+    async fn beside(clusters: &'a [Cluster], figure: Figure) -> Result<Self> {
         futures::future::try_join_all(
             clusters.iter().map(|cluster| server::start(cluster, "main-client-tls")),
         )

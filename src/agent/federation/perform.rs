@@ -173,13 +173,19 @@ impl<T: Runtime, R: Records> Federation<T, R> {
             Command::AuditBackups => self.local_backups.iter().for_each(LocalBackups::audit),
             Command::End => self.ended = true,
             Command::Show => {
-                let published = self.controller.published(self.notes.events.clone(), &self.ports.etcd.endpoints());
+                let mut clients = self.ports.etcd.endpoints();
+                // Applications on machines cannot resolve the names of Services.
+                clients.retain(|(_, url)| self.ports.runtime.images() || !PeerUrl(url.as_str().into()).is_service());
+                let published = self.controller.published(self.notes.events.clone(), &clients);
                 self.notes.metrics.federation(&published.status);
                 self.published.send_replace(Arc::new(published));
             }
             Command::Route => {
+                let bundles = &self.ports.runtime.supervisors().bundles;
+                // Before the sites are known, with which the bundles are written.
+                let closes = self.controller.refuses_applications().is_some_and(|closed| bundles.close(closed));
                 self.ports.runtime.share(self.controller.sender().uid, self.controller.sharing());
-                if self.ports.runtime.supervisors().bundles.trust_users(self.controller.user_roots()) {
+                if bundles.trust_users(self.controller.user_roots()) || closes {
                     self.ports.runtime.renew();
                 }
                 let others = self.controller.other_members();

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -81,6 +81,12 @@ impl Address {
             }
         }
         if all.len() == 1 { Vec::new() } else { all }
+    }
+
+    /// Where its peer port is reached, at the IP address `public` if there is one.
+    pub fn published(&self, public: Option<IpAddr>) -> Vec<SocketAddr> {
+        let ports: BTreeSet<u16> = self.peer_ports().into_iter().chain([self.ports.peer]).collect();
+        ports.into_iter().map(|port| SocketAddr::new(public.unwrap_or(self.bind), port)).collect()
     }
 
     /// The hosts that its certificates need.
@@ -177,7 +183,7 @@ impl Addresses {
     pub fn wanted(&self, key: &FederationKey, slot: &Slot) -> Option<PeerUrl> {
         let block = self.plans.lock().get(key)?.as_ref().ok()?.block?;
         let ports = self.site.ports.of_member(block, slot.ordinal)?;
-        Some(self.site.peer_url(&slot.name(&key.name), ports.peer))
+        Some(self.site.peer_url(key, slot, ports.peer))
     }
 
     /// The result of [`Address::follow`] for a voter with this URL in the member list; none if nothing changes.
@@ -256,7 +262,7 @@ impl Addresses {
                 ordinal: slot.ordinal,
                 bind: self.site.address,
                 ports,
-                peer_url: self.site.peer_url(&slot.name(&key.name), ports.peer),
+                peer_url: self.site.peer_url(key, slot, ports.peer),
                 also: Vec::new(),
             });
             tracing::info!(federation = %key, %slot, ?ports, "ports assigned");
@@ -483,7 +489,7 @@ mod tests {
                 etcd_dir: PathBuf::from("/opt/etcd"),
                 bind: site.address,
                 ports,
-                peer_url: site.peer_url(&slot_name, ports.peer),
+                peer_url: site.peer_url(&key(name), &slot(ordinal), ports.peer),
                 client_urls: Vec::new(),
                 certificates: options::Certificates::in_folder(&volume),
                 external_peers: false,

@@ -62,6 +62,8 @@ struct RuntimeState {
     /// The sites whose applications may connect to the members, once they are known.
     shares: Mutex<Option<Vec<SiteName>>>,
     clock: Clock,
+    /// The number of the published addresses: seconds since 1970, so that those of a later agent replace them.
+    started_s: u64,
 }
 
 /// Runs the local members of one federation as processes.
@@ -110,6 +112,7 @@ impl ProcessRuntime {
             external,
             shares: Mutex::default(),
             clock: Clock::start(),
+            started_s: Clock::unix_seconds(),
         };
         Self { shared: Arc::new(shared), shutdown }
     }
@@ -318,9 +321,20 @@ impl Runtime for ProcessRuntime {
         }
     }
 
-    /// Nothing to publish: every site can resolve the names in peer URLs.
     fn endpoints(&self) -> Vec<MemberEndpoint> {
-        Vec::new()
+        let RuntimeState { site, supervisors, started_s, .. } = &*self.shared;
+        let endpoint = |slot: Slot| {
+            let addresses = self.shared.address(&slot).ok()?.published(site.public_address);
+            Some(MemberEndpoint {
+                slot,
+                seq: *started_s,
+                addresses,
+                hosts: Vec::new(),
+                clients: Vec::new(),
+                gateway: false,
+            })
+        };
+        supervisors.slots().into_iter().filter_map(endpoint).collect()
     }
 
     fn reach(&self, _: RemoteMembers) {}

@@ -41,6 +41,8 @@ pub struct Sources<'a> {
 #[derive(Default)]
 pub(crate) struct Bundles {
     user_roots: Mutex<UserRoots>,
+    /// Whether applications are refused; none while that is unknown.
+    closed: Mutex<Option<bool>>,
     written: AtomicU64,
 }
 
@@ -48,6 +50,15 @@ impl Bundles {
     /// Counts the changes of any bundle.
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Ordering::Acquire)
+    }
+
+    /// Takes whether applications are to be refused (rule I23); true if the bundles have to be written again.
+    pub(crate) fn close(&self, closed: bool) -> bool {
+        self.closed.lock().replace(closed).unwrap_or(false) != closed
+    }
+
+    pub(super) fn is_closed(&self) -> Option<bool> {
+        *self.closed.lock()
     }
 
     /// Takes the CAs of users that sites have reported; true if the bundles have to be written again.
@@ -86,23 +97,37 @@ impl Bundles {
         let (Sources { pki, external, shared }, path) = (sources, index_path(files));
         let (trust, mut index) = (pki.trust(), index(&path));
         let sites = trust.sites()?;
-        let mut constrain = |kind, roots: String| {
-            let constrained = scope.constrain(kind, &roots)?;
-            index.constrained.extend(pki::digests(&constrained).into_iter().zip(pki::digests(&roots)));
-            Ok::<_, pki::Error>(constrained)
+        let mut derived = |constrained: String, roots: &str| {
+            index.constrained.extend(pki::digests(&constrained).into_iter().zip(pki::digests(roots)));
+            constrained
         };
-        let peers = constrain(Root::Peer, trust.peer_bundle(&sites)?)? + &external.bundle()?;
+        let peers = trust.peer_bundle(&sites)?;
+        let peers = derived(scope.constrain(Root::Peer, &peers)?, &peers) + &external.bundle()?;
         let clients = if let (None, Ok(before)) = (shared, fs::read_to_string(&files.client_roots)) {
             before
         } else {
             let shared: Vec<&str> = shared.into_iter().flatten().map(SiteName::as_str).collect();
-            // Federations get no client certificates below the roots of agents.
-            let roots = constrain(Root::Client, pki.client_roots(&shared)?)? + &trust.agent_bundle(&sites)?;
+            let (roots, closed) = (pki.client_roots(&shared)?, self.is_closed() == Some(true));
+            let anchors = if closed {
+                scope.constrain_to_servers(&roots)
+            } else {
+                scope.constrain(Root::Client, &roots)
+            };
+            let anchors = derived(anchors?, &roots);
+            index.closed.values_mut().for_each(|now| *now = false);
+            index
+                .closed
+                .extend(pki::digests(&anchors).into_iter().filter(|_| closed).map(|root| (root, true)));
             self.update_users(&mut index, |site| {
-                site.as_str() == pki.site() || shared.contains(&site.as_str())
+                !closed && (site.as_str() == pki.site() || shared.contains(&site.as_str()))
             });
-            index.user_roots.values().fold(roots, |all, more| joined(&all, more))
+            // Federations get no client certificates below the roots of agents.
+            index
+                .user_roots
+                .values()
+                .fold(anchors + &trust.agent_bundle(&sites)?, |all, more| joined(&all, more))
         };
+        let provided = if index.is_closed() { "" } else { provided };
         // First, so that it explains whatever a supervisor can find.
         let mut changed = durable::write(&path, FORMAT, &index)?;
         for (path, text) in [

@@ -134,6 +134,16 @@ impl Supervisors {
         self.slots.lock().contains_key(slot)
     }
 
+    /// The supervised slots.
+    pub fn slots(&self) -> Vec<Slot> {
+        self.slots.lock().keys().cloned().collect()
+    }
+
+    /// Whether their members refuse all applications (rule I23).
+    pub fn is_closed(&self) -> bool {
+        self.bundles.is_closed() == Some(true)
+    }
+
     /// The uid of the federation for which a slot is supervised.
     pub fn uid(&self, slot: &Slot) -> Option<Uid> {
         self.slots.lock().get(slot).map(|state| state.uid)

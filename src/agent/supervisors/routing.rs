@@ -52,12 +52,9 @@ impl Routing {
 
     /// The way to a member, the same as that of the supervisors.
     pub fn way(&self, url: &PeerUrl) -> Way {
-        let current = self.subscription.borrow().routes.to(url).map(<[_]>::to_vec);
-        let published = current.or_else(|| self.stored.lock().to(url).map(<[_]>::to_vec)).unwrap_or_default();
+        let current = self.subscription.borrow().routes.to(url);
+        let published = current.or_else(|| self.stored.lock().to(url)).unwrap_or_default();
         let site = Arc::clone(&self.site);
-        Way {
-            published,
-            permits: Some(Arc::new(move |ip: IpAddr| permits(&site.peer_cidrs, site.address, ip))),
-        }
+        Way::to(url, published, Arc::new(move |ip: IpAddr| permits(&site.peer_cidrs, site.address, ip)))
     }
 }

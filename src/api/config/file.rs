@@ -38,8 +38,12 @@ struct File {
     manifests: Option<String>,
     /// The IP address on which agent, members and etcd listen. Required.
     address: Option<String>,
-    /// etcd's peer URLs are `https://<slot>.<peerDomain>:<peer port>`; every site must be able to resolve them.
-    /// Default: `<site>.<trustDomain>`.
+    /// The IP address at which other sites reach the ports of this machine, if a router translates it to `address`.
+    /// Default: `address`. A change requires a restart of the agent; members keep running.
+    public_address: Option<String>,
+    /// etcd's peer URLs are `https://<slot>.<peerDomain>:<peer port>`. They need no DNS records: a name that does not
+    /// resolve leads to `publicAddress`. `NAMESPACE.svc` names members like those of clusters, with the namespace of
+    /// their federation. Default: `<site>.<trustDomain>`.
     peer_domain: Option<String>,
     /// The ports of the agent and of the first federation's member with ordinal 0. Each further member adds 10, each
     /// further federation 100. Existing members keep their ports, which are stored in
@@ -102,6 +106,8 @@ struct PeerFile {
     endpoint: String,
     /// Further addresses of that agent, for the time when the first one does not answer.
     alternatives: Option<Vec<String>>,
+    /// Whether it runs on a machine. Commands with `--context` then say what has to be done there.
+    machine: Option<bool>,
 }
 
 /// See [`Discovery`].
@@ -146,6 +152,7 @@ keys! {
     StateDir "stateDir" "QUORATE_STATE_DIR";
     Manifests "manifests" "QUORATE_MANIFESTS";
     Address "address" "QUORATE_ADDRESS";
+    PublicAddress "publicAddress" "QUORATE_PUBLIC_ADDRESS";
     PeerDomain "peerDomain" "QUORATE_PEER_DOMAIN";
     PortAgent "ports.agent" "QUORATE_PORT_AGENT";
     PortMember "ports.member" "QUORATE_PORT_MEMBER";
@@ -250,6 +257,7 @@ impl Reader {
             Key::StateDir => file.state_dir = text(),
             Key::Manifests => file.manifests = text(),
             Key::Address => file.address = text(),
+            Key::PublicAddress => file.public_address = text(),
             Key::PeerDomain => file.peer_domain = text(),
             Key::EtcdDir => file.etcd_dir = text(),
             Key::DiscoverySrv => value.clone_into(&mut file.discovery.get_or_insert_default().srv),
@@ -268,7 +276,12 @@ impl Reader {
                 let peers = value.split(',').map(|part| {
                     let part = part.trim();
                     let (site, endpoint) = part.split_once('=').unwrap_or((part, ""));
-                    PeerFile { site: site.to_owned(), endpoint: endpoint.to_owned(), alternatives: None }
+                    PeerFile {
+                        site: site.to_owned(),
+                        endpoint: endpoint.to_owned(),
+                        alternatives: None,
+                        machine: None,
+                    }
                 });
                 file.peers = Some(peers.collect());
             }
@@ -293,6 +306,7 @@ impl Reader {
             state_dir,
             manifests,
             address,
+            public_address,
             peer_domain,
             ports,
             etcd_dir,
@@ -313,15 +327,14 @@ impl Reader {
             Err(_) => self
                 .none("mesh", format!("{mesh:?} is not a UUID in lower case; `quorate mesh init` makes one")),
         });
-        let address = self.required("address", address).and_then(|text| match text.parse::<IpAddr>() {
-            Ok(address) => Some(address),
-            Err(_) => self.none("address", format!("{text:?} is not an IP address")),
-        });
+        let address = self.required("address", address).and_then(|text| self.ip("address", &text));
+        let public_address = public_address.and_then(|text| self.ip("publicAddress", &text));
         let default_domain = match (&site, &trust_domain) {
             (Some(site), Some(domain)) => Some(format!("{site}.{domain}")),
             _ => None,
         };
         let peer_domain = match peer_domain {
+            Some(domain) if domain == super::CLUSTER_DOMAIN => Some(domain),
             Some(domain) => self.domain("peerDomain", domain),
             None => default_domain,
         };
@@ -344,6 +357,7 @@ impl Reader {
             state_dir: PathBuf::from(state_dir.unwrap_or_else(|| "/var/lib/quorate".to_owned())),
             manifests: PathBuf::from(manifests.unwrap_or_else(|| "/etc/quorate/federations".to_owned())),
             address: address?,
+            public_address,
             peer_domain: peer_domain?,
             ports,
             etcd_dir: etcd_dir.map(PathBuf::from),
@@ -373,6 +387,10 @@ impl Reader {
 
     fn named<T, E: std::fmt::Display>(&mut self, path: &str, name: Result<T, E>) -> Option<T> {
         name.map_err(|error| self.wrong(path, error.to_string())).ok()
+    }
+
+    fn ip(&mut self, path: &str, text: &str) -> Option<IpAddr> {
+        text.parse().ok().or_else(|| self.none(path, format!("{text:?} is not an IP address")))
     }
 
     fn zones(&mut self, zones: Option<Vec<String>>) -> Vec<ZoneName> {
@@ -422,7 +440,7 @@ impl Reader {
 
     fn peers(&mut self, peers: Vec<PeerFile>, own: Option<&SiteName>) -> Vec<Peer> {
         let mut found: Vec<Peer> = Vec::new();
-        for (i, PeerFile { site, endpoint, alternatives }) in peers.into_iter().enumerate() {
+        for (i, PeerFile { site, endpoint, alternatives, machine }) in peers.into_iter().enumerate() {
             let path = format!("peers[{i}].site");
             let Some(site) = self.named(&path, SiteName::new(&site)) else { continue };
             if own == Some(&site) {
@@ -440,7 +458,7 @@ impl Reader {
                     self.wrong(&format!("peers[{i}].{field}"), message);
                 }
             }
-            found.push(Peer { site, endpoint, alternatives });
+            found.push(Peer { site, endpoint, alternatives, machine: machine == Some(true) });
         }
         found
     }
@@ -495,7 +513,7 @@ impl Reader {
 }
 
 /// `host:port`, with an IPv6 address in brackets.
-fn is_endpoint(text: &str) -> bool {
+pub fn is_endpoint(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let host_ok = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(v6) => v6.parse::<std::net::Ipv6Addr>().is_ok(),

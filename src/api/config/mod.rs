@@ -13,12 +13,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_core::id::{PeerUrl, SiteName, ZoneName};
+use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, ZoneName};
 use serde::Serialize;
 
 pub use cidr::Cidr;
 pub use discovery::Discovery;
-pub use file::Key;
+pub use file::{Key, is_endpoint};
 pub use kubernetes::{
     ClientScope, Exposure, ExposureMode, Gardener, Gateway, GatewayRef, Kubernetes, PullPolicy, Storage,
     TrafficPolicy,
@@ -27,6 +27,9 @@ pub use ports::Ports;
 pub use quorate_core::federation::member::MemberPorts;
 
 use crate::problem::{Problem, joined};
+
+/// The `peerDomain` with which the members of a machine are named like those of clusters, where a Service has that name.
+pub const CLUSTER_DOMAIN: &str = "NAMESPACE.svc";
 
 /// All mistakes in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +60,10 @@ pub struct SiteConfig {
     pub manifests: PathBuf,
     /// The address on which agent, members and etcd listen.
     pub address: IpAddr,
-    /// Peer URLs are `https://<slot name>.<peerDomain>:<peer port>`.
+    /// The address at which other sites reach this machine, if it is another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public_address: Option<IpAddr>,
+    /// Peer URLs are `https://<slot name>.<peerDomain>:<peer port>`; see [`CLUSTER_DOMAIN`].
     pub peer_domain: String,
     /// The ports of the agent and of the first federation's member with ordinal 0.
     pub ports: Ports,
@@ -95,6 +101,9 @@ pub struct Peer {
     /// Further addresses of that agent, for the time when the first one does not answer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alternatives: Vec<String>,
+    /// Whether it runs on a machine, which no context of kubectl leads to.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub machine: bool,
 }
 
 impl Peer {
@@ -127,9 +136,15 @@ pub fn everywhere(address: IpAddr) -> IpAddr {
 }
 
 impl SiteConfig {
-    /// The one peer URL of a slot of this site, by the slot's name and its peer port.
-    pub fn peer_url(&self, slot_name: &str, port: u16) -> PeerUrl {
-        PeerUrl(format!("https://{slot_name}.{}:{port}", self.peer_domain).into())
+    /// The one peer URL of a slot of this site, by its peer port.
+    pub fn peer_url(&self, federation: &FederationKey, slot: &Slot, port: u16) -> PeerUrl {
+        let domain = self.peer_domain.replace("NAMESPACE", federation.namespace.as_str());
+        PeerUrl(format!("https://{}.{domain}:{port}", slot.name(&federation.name)).into())
+    }
+
+    /// The address at which other sites reach this machine.
+    pub fn reached_at(&self) -> IpAddr {
+        self.public_address.unwrap_or(self.address)
     }
 
     /// Whether a peer may be at this address.

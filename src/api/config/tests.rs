@@ -35,11 +35,13 @@ fn a_good_file_is_read_and_the_rest_is_default() {
 
 #[test]
 fn a_peer_url_has_the_slot_the_domain_and_the_port() {
-    let config = parse(GOOD).unwrap();
-    assert_eq!(
-        config.peer_url("main-east-1", 2390).to_string(),
-        "https://main-east-1.east.quorate.test:2390"
-    );
+    let mut config = parse(GOOD).unwrap();
+    let key = FederationKey { namespace: "etcd".parse().unwrap(), name: "main".parse().unwrap() };
+    let slot = Slot { site: config.site.clone(), ordinal: 1, zone: "a".parse().unwrap() };
+    assert_eq!(config.peer_url(&key, &slot, 2390).to_string(), "https://main-east-1.east.quorate.test:2390");
+    config.peer_domain = CLUSTER_DOMAIN.to_owned();
+    let config = parse(&config.to_yaml()).unwrap();
+    assert_eq!(config.peer_url(&key, &slot, 2380).to_string(), "https://main-east-1.etcd.svc:2380");
 }
 
 #[test]

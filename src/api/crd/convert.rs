@@ -184,12 +184,12 @@ pub fn workloads(spec: &FederatedEtcdSpec) -> Workloads {
 }
 
 fn cluster(i: usize, cluster: &Cluster, errors: &mut Errors) -> Option<ClusterSpec> {
-    let Cluster { name, members, zones, preferred, lost_members, kubernetes: _ } = cluster;
+    let Cluster { name, members, zones, preferred, lost_members, role, kubernetes: _ } = cluster;
     let path = format!("spec.clusters[{i}]");
     let zones = errors.list(&format!("{path}.zones"), zones.as_ref());
     let lost_members = errors.list::<MemberId>(&format!("{path}.lostMembers"), lost_members.as_ref());
     let name = errors.parse(format!("{path}.name"), name)?;
-    Some(ClusterSpec { name, members: *members, zones, preferred: *preferred, lost_members })
+    Some(ClusterSpec { name, members: *members, zones, preferred: *preferred, lost_members, role: *role })
 }
 
 fn adopt_of(section: &AdoptSection, errors: &mut Errors) -> Option<AdoptSpec> {

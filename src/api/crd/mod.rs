@@ -18,7 +18,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::{CustomResource, CustomResourceExt as _};
 use quorate_core::federation::source::BootstrapSource;
 use quorate_core::federation::spec::{
-    AdoptMode, BackupSpec, EtcdSettings, LeaderSpec, MaintenanceSpec, RestoreMode, Survive, UpdateSpec,
+    AdoptMode, BackupSpec, EtcdSettings, LeaderSpec, MaintenanceSpec, RestoreMode, Role, Survive, UpdateSpec,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -132,6 +132,7 @@ pub struct FederatedEtcdSpec {
 /// One cluster (site) of a federation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = rules::role()))]
 pub struct Cluster {
     /// The name of the cluster in the mesh.
     #[schemars(length(max = 63), extend("x-kubernetes-validations" = rules::label()))]
@@ -161,6 +162,10 @@ pub struct Cluster {
         extend("x-kubernetes-list-type" = "set", "x-kubernetes-validations" = rules::member_ids())
     )]
     pub lost_members: Option<Vec<String>>,
+    /// `Tiebreaker`: this cluster or machine has one voter, which stores all data, serves no application, and leads only
+    /// while that keeps more sites writing. Absent: its voters serve applications.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<Role>,
     /// Settings for this cluster that replace those of `spec.kubernetes`, such as the storage class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Workload>,

@@ -38,6 +38,20 @@ pub(super) fn zones() -> Value {
     ])
 }
 
+/// What a tiebreaker cannot have.
+pub(super) fn role() -> Value {
+    json!([
+        rule(
+            "!has(self.role) || !has(self.members) || self.members == 1",
+            "'the tiebreaker ' + self.name + ' has exactly one voter (rule I23); leave members out'",
+        ),
+        rule(
+            "!has(self.role) || !has(self.preferred) || !self.preferred",
+            "'the tiebreaker ' + self.name + ' cannot be preferred (rule I23); prefer another cluster'",
+        ),
+    ])
+}
+
 /// Ids of members.
 pub(super) fn member_ids() -> Value {
     json!([{
@@ -190,8 +204,8 @@ pub(super) fn object() -> Value {
 
 /// Rules for the spec as a whole: the number of voters, and references between its fields.
 pub(super) fn spec() -> Value {
-    let given = "self.clusters.map(c, has(c.members) ? c.members : 0).sum()";
-    let open = "self.clusters.exists(c, !has(c.members))";
+    let given = "self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()";
+    let open = "self.clusters.exists(c, !has(c.members) && !has(c.role))";
     let most = "(size(self.clusters) >= 5 ? 5 : 3)";
     let total = format!(
         "(has(self.members) ? self.members : {open} ? ({given} > {most} ? {given} : {most}) : {given})"
@@ -216,6 +230,10 @@ pub(super) fn spec() -> Value {
         {
             "rule": format!("!({given} > {total} || (!{open} && {given} != {total}))"),
             "message": "the clusters' members add up to another number than the voters that spec.members asks for",
+        },
+        {
+            "rule": format!("{total} == 0 || {total} != size(self.clusters.filter(c, has(c.role)))"),
+            "message": "every voter is a tiebreaker, so none would serve applications (rule I23); give a voter to a cluster without a role",
         },
         {
             "rule": "!has(self.survive) || self.survive != 'Cluster' || size(self.clusters) > 2",

@@ -13,7 +13,7 @@ fn full() -> Value {
     json!({
         "members": 3,
         "clusters": [
-            {"name": "east", "members": 2, "zones": ["a"], "preferred": true, "lostMembers": ["ab"]},
+            {"name": "east", "members": 2, "zones": ["a"], "preferred": true, "role": "Tiebreaker", "lostMembers": ["ab"]},
             {"name": "west", "members": 1},
         ],
         "survive": "Member",

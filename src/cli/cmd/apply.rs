@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_api::manifest::parse_each;
 
 use self::file::ManifestFile;
-pub(super) use self::file::document;
+pub(super) use self::file::{document, write as write_file};
 pub(super) use self::preview::{Preview, Restore};
 use super::Outcome;
 use super::target::Target;
@@ -79,7 +79,12 @@ pub(super) async fn run(args: Args) -> Outcome {
     let clients = target.clients()?;
     // Any agent knows all sites.
     let Some(client) = clients.first() else { return Ok(ExitCode::SUCCESS) };
-    let previews = for_all(&clients, previews(client, &file, &read(&file)?).await?);
+    let mut previews = for_all(&clients, previews(client, &file, &read(&file)?).await?);
+    if let Some(name) = std::path::Path::new(&file).file_name().filter(|_| file != "-") {
+        for preview in &mut previews {
+            preview.command = format!("quorate apply -f {}", name.display());
+        }
+    }
     let changes = || previews.iter().filter(|preview| !preview.unchanged);
     if output == Plain::Table {
         print(&previews.iter().map(|preview| preview.text(dry_run)).collect::<Vec<_>>().join("\n"));

@@ -38,7 +38,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         let mut published: Vec<String> = addresses.split(',').map(str::to_owned).collect();
         let last = published.pop().ok_or_else(wrong)?;
         let port = PeerPort::new(&format!("https://{name}:8443"), tls.clone()).map_err(|_| wrong())?;
-        let way = quorate_link::transport::way::Way { published, permits: None };
+        let way = quorate_link::transport::way::Way { published, permits: None, prefers_name: false };
         Ok(port.at(last).by(move || way.clone()))
     };
     let (ports, clock) = (args.ways.iter().map(port).collect::<Result<Vec<_>, Failure>>()?, Clock::start());

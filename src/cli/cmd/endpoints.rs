@@ -9,6 +9,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use quorate_core::condition::{MemberStatus, Status};
+use quorate_core::id::PeerUrl;
+
 use self::credentials::Credentials;
 use self::listed::listed;
 use super::Outcome;
@@ -60,7 +63,10 @@ pub(super) async fn run(args: Args) -> Outcome {
     let config = target.config()?;
     let state_dir = target.state_dir(config.as_ref());
     let known = match target::federation(&client, federation.as_deref()).await {
-        Ok(status) => Endpoints { federation: full_name(&status), endpoints: status.endpoints },
+        Ok(status) => {
+            ensure_served(&status)?;
+            Endpoints { federation: full_name(&status), endpoints: status.endpoints }
+        }
         Err(failure) if here && matches!(failure.exit, Exit::Unreachable | Exit::Timeout) => {
             let Some(known) = listed(state_dir, federation.as_deref()).await else { return Err(failure) };
             eprintln!("note: the agent does not answer; these endpoints are from etcd's member list");
@@ -90,6 +96,20 @@ pub(super) async fn run(args: Args) -> Outcome {
     }
     print(&variables(&known, credentials.as_ref()));
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses an etcd whose voters are all tiebreakers or, seen from a machine, pods.
+pub(super) fn ensure_served(status: &Status) -> Result<(), Failure> {
+    let mut voters = status.members.iter().filter(|member| member.role == "voter").peekable();
+    let is_closed =
+        |member: &MemberStatus| member.tiebreaker || PeerUrl(member.peer_url.as_str().into()).is_service();
+    if !status.endpoints.is_empty() || voters.peek().is_none() || !voters.all(is_closed) {
+        return Ok(());
+    }
+    let message =
+        format!("no voter of {} serves applications at site {}", full_name(status), status.observed_from);
+    Err(Failure::message(Exit::Unreachable, message)
+        .hint("a tiebreaker admits no application (rule I23), and members in clusters serve only clusters; use a site with a voter of its own"))
 }
 
 fn render(known: &Endpoints, output: Plain) -> Result<String, Failure> {

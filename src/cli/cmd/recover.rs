@@ -160,6 +160,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     let mut previews = apply::for_all(&clients, apply::previews(client, "the FederatedEtcd", &text).await?);
     for preview in &mut previews {
         preview.restore = Restore::Only(restore.clone());
+        preview.command = command(status, &restore);
     }
     if args.output == Plain::Table {
         let places = previews.iter().map(|preview| preview.places(args.dry_run)).collect::<String>();
@@ -181,6 +182,20 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Table => done.text(),
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// The command that writes the same restore at another site.
+fn command(status: &Status, restore: &RestoreSpec) -> String {
+    let mut line = format!("quorate recover {}", full_name(status));
+    let _ = match (restore.revision.zip(restore.revision_epoch), restore.mode) {
+        (Some((revision, epoch)), _) => write!(line, " --revision {revision} --epoch {epoch}"),
+        (None, RestoreMode::Survivors) => write!(line, " --from survivors"),
+        (None, RestoreMode::Snapshot) => write!(line, " --from snapshot --uid {}", restore.confirm.uid),
+        (None, RestoreMode::Empty) => write!(line, " --from nothing"),
+    };
+    line.extend(restore.earlier_users.map(|_| " --earlier-users"));
+    line.extend(restore.lost_sites.iter().flatten().flat_map(|site| [" --lost-site ", site.as_str()]));
+    line
 }
 
 /// The report of the agent. With `after_loss` it waits a moment while a majority seems to have its data: the quorum is

@@ -557,7 +557,8 @@ pub(super) fn members(status: &Status, wide: bool) -> String {
         headings.extend(["ID", "PEER URL"]);
     }
     let row = |member: &MemberStatus| {
-        let role = if member.leader { "leader".to_owned() } else { member.role.clone() };
+        let role = if member.leader { "leader" } else { &member.role };
+        let role = if member.tiebreaker { format!("{role} (tiebreaker)") } else { role.to_owned() };
         let state = match &member.reason {
             Some(reason) => format!("{} ({reason})", member.state),
             None if member.slow => format!("{} (slow disk)", member.state),

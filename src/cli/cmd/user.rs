@@ -146,6 +146,7 @@ impl Etcd {
             namespace: status.namespace.parse().map_err(usage)?,
             name: status.name.parse().map_err(usage)?,
         };
+        endpoints::ensure_served(&status)?;
         let Some(uid) = status.uid.filter(|_| !status.endpoints.is_empty()) else {
             return Err(Failure::message(Exit::Unreachable, format!("{key} has no running voter"))
                 .hint("see `quorate status`"));

@@ -100,6 +100,7 @@ fn as_json(file: &str, document: &Document) -> Value {
             "survives": manifest.layout.survives,
             "seed": manifest.layout.seed.name(&manifest.key.name),
             "slots": manifest.layout.slots,
+            "tiebreakers": manifest.spec.tiebreakers(),
         }),
         Err(error) => json!({
             "file": file,
@@ -128,6 +129,12 @@ fn describe(manifest: &Manifest) -> String {
     };
     text.push_str(&table(2, &["MEMBER", "CLUSTER", "ZONE", ""], layout.slots.iter().map(row).collect()));
     text.push_str(&losses(&layout.slots, n, q));
+    for site in manifest.spec.tiebreakers() {
+        let _ = writeln!(
+            text,
+            "  note: the tiebreaker {site} serves no application, but stores all data; protect it like the other sites"
+        );
+    }
     let _ = writeln!(text, "  digest {}\n", manifest.digest);
     text
 }

@@ -7,6 +7,7 @@ const NOW: u64 = 2_000_000_000;
 
 fn agent() -> SiteReport {
     let peer = |name: &str, other: &str| PeerReport {
+        machine: false,
         name: name.to_owned(),
         endpoint: format!("{name}.test:8443"),
         trusted: true,

@@ -42,6 +42,7 @@ const fn default_voters(sites: usize) -> u32 {
 pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
     let mut errors = Vec::new();
     names(spec, &mut errors);
+    roles(spec, &mut errors);
     timers(spec, &mut errors);
     settings(spec, &mut errors);
     version(spec, &mut errors);
@@ -63,6 +64,10 @@ pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
             "no cluster that may vote has a member; give one of them members",
         )]);
     };
+    if slots.len() == spec.tiebreakers().len() {
+        let message = "every voter is a tiebreaker, so none would serve applications (rule I23); give a voter to a cluster without a role";
+        return Err(vec![error("spec.clusters", message)]);
+    }
     if spec.adopt_mode() == AdoptMode::Extend && slots.len() == 1 {
         return Err(vec![error("spec.adopt.mode", "Extend adds two voters, and the spec has only one")]);
     }
@@ -108,6 +113,29 @@ fn names(spec: &Spec, errors: &mut Vec<SpecError>) {
     {
         for (i, site) in sites.iter().enumerate().filter(|(_, site)| !spec.has_site(site)) {
             errors.push(error(format!("spec.{path}[{i}]"), format!("{site:?} is not one of spec.clusters")));
+        }
+    }
+}
+
+/// Rule I23.
+fn roles(spec: &Spec, errors: &mut Vec<SpecError>) {
+    for (i, cluster) in spec.clusters.iter().enumerate().filter(|(_, one)| one.is_tiebreaker()) {
+        let name = &cluster.name;
+        if cluster.members.is_some_and(|members| members != 1) {
+            let message =
+                format!("the tiebreaker {name} has exactly one voter (rule I23); leave members out");
+            errors.push(error(format!("spec.clusters[{i}].members"), message));
+        }
+        let mut paths = Vec::from_iter(
+            (cluster.preferred == Some(true)).then(|| format!("spec.clusters[{i}].preferred")),
+        );
+        let position = spec.preferred_leaders().iter().position(|site| site == name);
+        paths.extend(position.map(|at| format!("spec.leader.prefer[{at}]")));
+        for path in paths {
+            errors.push(error(
+                path,
+                format!("the tiebreaker {name} cannot be preferred (rule I23); prefer another cluster"),
+            ));
         }
     }
 }
@@ -253,7 +281,8 @@ fn adopt(spec: &Spec, errors: &mut Vec<SpecError>) {
 
 /// Voters per cluster, in the order of the spec.
 fn shares(spec: &Spec, errors: &mut Vec<SpecError>) -> Vec<u32> {
-    let explicit: Vec<Option<u32>> = spec.clusters.iter().map(|cluster| cluster.members).collect();
+    let own = |cluster: &ClusterSpec| if cluster.is_tiebreaker() { Some(1) } else { cluster.members };
+    let explicit: Vec<Option<u32>> = spec.clusters.iter().map(own).collect();
     let given: u32 = explicit.iter().flatten().fold(0, |sum, n| sum.saturating_add(*n));
     let open = explicit.iter().filter(|share| share.is_none()).count();
     let total = spec
@@ -320,14 +349,15 @@ pub fn default_zone() -> ZoneName {
     ZoneName::new("default").expect("a DNS label")
 }
 
-/// The first slot of the preferred cluster, else of the first one by name, among those that vote.
+/// The first slot of the preferred cluster, else of the first one by name, among those that vote. A tiebreaker
+/// comes last.
 fn seed(spec: &Spec, slots: &[Slot]) -> Option<Slot> {
     let mut candidates: Vec<&ClusterSpec> = spec
         .clusters
         .iter()
         .filter(|c| !spec.skipped().contains(&c.name) && slots.iter().any(|s| s.site == c.name))
         .collect();
-    candidates.sort_by_key(|c| (!c.preferred.unwrap_or(false), c.name.clone()));
+    candidates.sort_by_key(|c| (c.is_tiebreaker(), !c.preferred.unwrap_or(false), c.name.clone()));
     let site: &SiteName = &candidates.first()?.name;
     slots.iter().filter(|slot| slot.site == *site).min_by_key(|slot| slot.ordinal).cloned()
 }
@@ -396,6 +426,33 @@ mod tests {
         let five =
             json!({"clusters": [{"name": "a"}, {"name": "b"}, {"name": "c"}, {"name": "d"}, {"name": "e"}]});
         assert_eq!(shape(five).len(), 5);
+    }
+
+    #[test]
+    fn a_tiebreaker_has_one_voter_and_no_preference() {
+        use serde_json::json;
+        let a = json!({"name": "a", "role": "Tiebreaker"});
+        let five = json!({"clusters": [a, {"name": "b"}, {"name": "c"}], "members": 5});
+        assert_eq!(
+            shape(five.clone()),
+            ["a/default-0", "b/default-0", "b/default-1", "c/default-0", "c/default-1"]
+        );
+        assert_eq!(spec(five.clone()).layout().unwrap().seed.site.as_str(), "b");
+        for (place, field, value) in [
+            ("/clusters/0", "members", json!(0)),
+            ("/clusters/0", "members", json!(3)),
+            ("/clusters/0", "preferred", json!(true)),
+            ("", "leader", json!({"prefer": ["b", "a"]})),
+        ] {
+            let mut wrong = five.clone();
+            wrong.pointer_mut(place).unwrap()[field] = value;
+            let text = refusal(wrong);
+            assert!(text.contains(field) && text.contains("I23"), "{text}");
+        }
+        assert!(
+            refusal(json!({"clusters": [a], "allowSingleVoter": true}))
+                .contains("every voter is a tiebreaker")
+        );
     }
 
     #[test]

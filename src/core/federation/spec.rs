@@ -84,6 +84,24 @@ pub struct ClusterSpec {
     /// Ids of members that are permanently lost, for example with their disks. Such a member can never come back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_members: Option<Vec<MemberId>>,
+    /// A special purpose of this site. Default: its voters serve applications.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<Role>,
+}
+
+/// A special purpose of a site. `Tiebreaker`: it has one voter, which stores all data, serves no application, and leads
+/// only while that keeps more sites writing. Absent: its voters serve applications.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Role {
+    /// Rule I23.
+    Tiebreaker,
+}
+
+impl ClusterSpec {
+    /// Whether its voter only completes a majority (rule I23).
+    pub fn is_tiebreaker(&self) -> bool {
+        self.role == Some(Role::Tiebreaker)
+    }
 }
 
 /// The failure that must not stop writes: the loss of any one member, zone or cluster. A spec that cannot guarantee
@@ -507,6 +525,11 @@ impl Spec {
     /// The sites that the spec names, in its order.
     pub fn sites(&self) -> impl Iterator<Item = &SiteName> {
         self.clusters.iter().map(|cluster| &cluster.name)
+    }
+
+    /// The sites with the role `Tiebreaker`.
+    pub fn tiebreakers(&self) -> Vec<SiteName> {
+        self.clusters.iter().filter(|one| one.is_tiebreaker()).map(|one| one.name.clone()).collect()
     }
 
     /// Whether the spec names a site.

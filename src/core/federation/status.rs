@@ -85,6 +85,9 @@ pub struct MemberStatus {
     /// Its disk is much slower than that of another voter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub slow: bool,
+    /// It serves no application, because its cluster has the role `Tiebreaker`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tiebreaker: bool,
     /// The exits of its etcd that were not planned; absent if there was none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<Box<RestartsStatus>>,

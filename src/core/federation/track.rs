@@ -469,10 +469,15 @@ impl Tracker {
             }
             seen => seen,
         };
+        let slot = self.slot(listed, local.map(|(_, m)| m), frame.desired);
+        let tiebreakers = frame.desired.map_or(&[][..], |desired| &desired.tiebreakers);
         MemberView {
             id: listed.id,
+            tiebreaker: slot
+                .as_ref()
+                .is_some_and(|slot| !slot.is_external() && tiebreakers.contains(&slot.site)),
             peer_url: listed.peer_url.clone(),
-            slot: self.slot(listed, local.map(|(_, m)| m), frame.desired),
+            slot,
             learner: listed.learner,
             named: !listed.name.is_empty(),
             liveness: Self::liveness(listed.id, local.map(|(_, m)| m), seen, frame),

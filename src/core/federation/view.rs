@@ -91,6 +91,9 @@ pub struct MemberView {
     pub restart: bool,
     /// Its host may stop it at any moment.
     pub admitted: bool,
+    /// Its site is a tiebreaker (rule I23).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tiebreaker: bool,
     /// Its database and its volume.
     #[serde(default)]
     pub space: Space,
@@ -175,6 +178,9 @@ pub struct Desired {
     pub generation: Generation,
     /// The desired slots, sorted.
     pub slots: Vec<Slot>,
+    /// The sites whose voters serve no application (rule I23).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tiebreakers: Vec<SiteName>,
     /// Whether a single voter is allowed.
     pub allow_single_voter: bool,
     /// Ids that the operator declared lost, from the local CR.

@@ -52,6 +52,8 @@ pub enum Cause {
     Backups,
     /// Its disk is not slow.
     Disk,
+    /// It is no tiebreaker.
+    Tiebreaker,
     /// `spec.leader.prefer` names its site earlier.
     Preferred,
     /// It is nearer to a majority.
@@ -60,8 +62,15 @@ pub enum Cause {
 
 impl Cause {
     /// All, in their order.
-    pub const ALL: [Self; 6] =
-        [Self::Reach, Self::Agent, Self::Backups, Self::Disk, Self::Preferred, Self::Distance];
+    pub const ALL: [Self; 7] = [
+        Self::Reach,
+        Self::Agent,
+        Self::Backups,
+        Self::Disk,
+        Self::Tiebreaker,
+        Self::Preferred,
+        Self::Distance,
+    ];
 
     /// The name in the status, what holds for the better voter, and what for the other one.
     pub const fn words(self) -> [&'static str; 3] {
@@ -70,6 +79,7 @@ impl Cause {
             Self::Agent => ["Agent", "has an agent that answers", "has no agent that answers"],
             Self::Backups => ["Backups", "can make backups", "cannot make backups"],
             Self::Disk => ["Disk", "has a faster disk", "has a slow disk"],
+            Self::Tiebreaker => ["Tiebreaker", "is no tiebreaker", "is a tiebreaker"],
             Self::Preferred => ["Preferred", "is at a preferred site", "is at no preferred site"],
             Self::Distance => ["Distance", "is nearer to a majority", "is farther from a majority"],
         }
@@ -80,7 +90,7 @@ impl Cause {
         self.words()[0]
     }
 
-    /// Whether the leader has a fault. Then the move comes before all other steps.
+    /// Whether the leader has a fault, or is a tiebreaker. Then the move comes before all other steps.
     pub const fn is_fault(self) -> bool {
         !matches!(self, Self::Preferred | Self::Distance)
     }
@@ -88,7 +98,7 @@ impl Cause {
     /// How long the difference has to last, after so many `moves` within an hour.
     fn wait_ms(self, after_ms: u64, moves: u32) -> u64 {
         let first = match self {
-            Self::Reach => 10_000,
+            Self::Reach | Self::Tiebreaker => 10_000,
             Self::Disk => DISK_MS,
             Self::Agent | Self::Backups => 60_000,
             Self::Preferred | Self::Distance => after_ms,
@@ -157,6 +167,7 @@ pub fn difference(
             fails(other) && !fails(one) && proven
         }
         Cause::Disk => is_slower(other, one),
+        Cause::Tiebreaker => other.tiebreaker && !one.tiebreaker,
         Cause::Preferred => preference(prefer, one) < preference(prefer, other),
         Cause::Distance => is_nearer(view, one, other),
     };
@@ -195,7 +206,7 @@ pub fn better(view: &View, desired: &Desired, prefer: &[SiteName]) -> Vec<Move> 
     all.sort_by_key(|(m, cause)| {
         let is_slow = slow(&view.members).any(|id| id == m.id);
         let reach = std::cmp::Reverse(links::steady_reach(view, m));
-        (reach, *cause, is_slow, preference(prefer, m), commit_us(view, m), m.id)
+        (reach, *cause, is_slow, m.tiebreaker, preference(prefer, m), commit_us(view, m), m.id)
     });
     all.into_iter().map(|(m, cause)| Move { from: leader.id, to: m.id, cause }).collect()
 }

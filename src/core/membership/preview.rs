@@ -36,9 +36,11 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
     }
     probed(&mut view);
     desired.lost_members = spec.lost_members().collect();
+    desired.tiebreakers = spec.tiebreakers();
     desired.exception.clone_from(&spec.exception);
     (desired.options.version, desired.update) = (crate::node::options(spec, None).version, Update::of(spec));
     for member in &mut view.members {
+        member.tiebreaker = member.site().is_some_and(|site| desired.tiebreakers.contains(site));
         let listed = desired.lost_members.contains(&member.id);
         member.liveness = match member.liveness {
             Liveness::Unknown(_) if listed => Liveness::DeadDeclared,
@@ -127,6 +129,7 @@ pub fn not_bootstrapped(draft: Draft<'_>) -> (View, Desired) {
         moves_to: None,
         restart: false,
         admitted: false,
+        tiebreaker: false,
         space: Space::default(),
     };
     let offer =
@@ -177,6 +180,7 @@ pub fn not_bootstrapped(draft: Draft<'_>) -> (View, Desired) {
         exception: None,
         adopts: spec.adopts().cloned(),
         adopt_mode: spec.adopt_mode(),
+        tiebreakers: spec.tiebreakers(),
         max_backup_age_s: None,
         backup_every_s: None,
         pending: None,

@@ -404,7 +404,7 @@ pub(crate) fn may_lead(m: &MemberView) -> bool {
 }
 
 /// The best next leader: alive, with little lag, in a desired slot if possible (and if everything moves in no other),
-/// not slow and alone at its site if possible, not at `avoid`. It reaches as many voters as the leader.
+/// not slow, no tiebreaker and alone at its site if possible, not at `avoid`. It reaches as many voters as the leader.
 pub fn transferee<'a>(view: &'a View, desired: &Desired, avoid: Option<&SiteName>) -> Option<&'a MemberView> {
     let target = everything_moves(view, desired) && view.voters().any(|m| wanted(desired, m));
     let doubled =
@@ -414,7 +414,9 @@ pub fn transferee<'a>(view: &'a View, desired: &Desired, avoid: Option<&SiteName
     view.voters()
         .filter(|m| Some(m.id) != view.leader && may_lead(m) && reached(m) >= least)
         .filter(|m| (avoid.is_none() || m.site() != avoid) && (!target || wanted(desired, m)))
-        .min_by_key(|m| (!wanted(desired, m), view.slow.contains(&m.id), doubled(m), m.lag, m.id))
+        .min_by_key(|m| {
+            (!wanted(desired, m), view.slow.contains(&m.id), m.tiebreaker, doubled(m), m.lag, m.id)
+        })
 }
 
 /// I10 for the move itself: only to an alive voter with little lag.

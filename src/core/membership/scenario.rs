@@ -414,6 +414,7 @@ impl Story {
             moves_to: None,
             restart: false,
             admitted: false,
+            tiebreaker: false,
             space: Space::default(),
         });
         let members: Vec<MemberView> = members.collect();
@@ -491,6 +492,7 @@ impl Story {
             }),
             adopts: self.adopts.clone(),
             adopt_mode: self.adopt_mode,
+            tiebreakers: Vec::new(),
             url_changes: Vec::new(),
             leader: None,
             leader_cause: None,

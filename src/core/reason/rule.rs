@@ -30,6 +30,7 @@ pub enum Rule {
     I20,
     I21,
     I22,
+    I23,
     I27,
     I28,
     I30,
@@ -37,7 +38,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule, in order.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -60,6 +61,7 @@ impl Rule {
         Self::I20,
         Self::I21,
         Self::I22,
+        Self::I23,
         Self::I27,
         Self::I28,
         Self::I30,
@@ -93,6 +95,9 @@ impl Rule {
             Self::I21 => "trouble ends by waiting, or by the remedy that the status names",
             Self::I22 => {
                 "a federation accepts no certificate, name, uid, backup or credential of another one"
+            }
+            Self::I23 => {
+                "a tiebreaker has one voter, serves no application, and leads only if no other voter is as good"
             }
             Self::I27 => "leadership moves to a voter that has been strictly better for a while",
             Self::I28 => "a stuck etcd is restarted before a recovery is considered",

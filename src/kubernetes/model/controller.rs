@@ -129,7 +129,7 @@ impl Controller {
         let is_bound = now.effective.is_some();
         self.reconciler.share(is_bound.then(uid), Vec::from_iter(sites));
         let (slots, fallbacks) = (is_bound.then(|| Vec::from_iter(slots)), is_bound.then_some(remote));
-        self.reconciler.reach(RemoteMembers { endpoints, slots, fallbacks, leaves });
+        self.reconciler.reach(RemoteMembers { endpoints, slots, fallbacks, leaves, tiebreakers: Vec::new() });
         self.reconciler.request(|requested| requested.gone = now.ended || !is_bound);
     }
 

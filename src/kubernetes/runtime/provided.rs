@@ -117,7 +117,7 @@ impl RuntimeState {
             return Some(format!("member {} is stopped, or was not asked yet", self.slot_name(slot)));
         }
         let clients = provided.map(|provided| provided.client_roots.as_str());
-        let given = pki::digests(clients.unwrap_or_default());
+        let given = pki::digests(clients.filter(|_| !self.supervisors.is_closed()).unwrap_or_default());
         let verdict = |slot: &Slot, held: &MemberRoots| {
             let folder = self.volume(slot);
             let written = Provided::among(|name| std::fs::read_to_string(folder.join(name)).ok());

@@ -19,6 +19,8 @@ const RANGE: u8 = 0x71;
 const HOSTS: [(u8, u8); 2] = [(0x00, 0xc0), (0x80, 0x80)];
 const MAIL_DOMAIN: &str = "@scope.quorate.invalid";
 const NAME_CONSTRAINTS: [u64; 4] = [2, 5, 29, 30];
+const EXTENDED_KEY_USAGE: [u64; 4] = [2, 5, 29, 37];
+const SERVER_AUTH: [u64; 9] = [1, 3, 6, 1, 5, 5, 7, 3, 1];
 /// The tags of `rfc822Name` and `iPAddress` in a `GeneralName`.
 const MAILBOX: u64 = 1;
 const ADDRESS: u64 = 7;
@@ -70,10 +72,20 @@ impl Scope {
     /// A bundle of roots as trust anchors that refuse every other scope, in the same order. The result is the same at
     /// each call. It needs no key, since the signature of a trust anchor takes no part in a verification (RFC 5280, 6.1).
     pub fn constrain(self, kind: Root, bundle: &str) -> Result<String, Error> {
+        self.anchors(kind, bundle, false)
+    }
+
+    /// The same for client roots, as anchors of servers only: etcd refuses every client certificate below them.
+    pub fn constrain_to_servers(self, bundle: &str) -> Result<String, Error> {
+        self.anchors(Root::Client, bundle, true)
+    }
+
+    fn anchors(self, kind: Root, bundle: &str, servers_only: bool) -> Result<String, Error> {
         let (permitted, mut text) = (self.subtrees(kind), String::new());
         let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
         for root in certificates(Path::new(kind.file_name()), bundle.as_bytes())? {
-            let anchor = constrained(&root, &permitted).map_err(|_| identity::Error::Certificate)?;
+            let anchor =
+                constrained(&root, &permitted, servers_only).map_err(|_| identity::Error::Certificate)?;
             text.push_str(&pem::encode_config(&pem::Pem::new("CERTIFICATE", anchor), lines));
         }
         Ok(text)
@@ -117,9 +129,10 @@ fn tagged(number: u64, content: Vec<u8>) -> Vec<u8> {
 }
 
 /// Adds permitted subtrees to a CA certificate. Its other bytes stay, as do the constraints that an issuer has given it.
-fn constrained(root: &[u8], permitted: &[u8]) -> ASN1Result<Vec<u8>> {
+fn constrained(root: &[u8], permitted: &[u8], servers_only: bool) -> ASN1Result<Vec<u8>> {
     let invalid = || ASN1Error::new(ASN1ErrorKind::Invalid);
-    let oid = yasna::construct_der(|der| der.write_oid(&ObjectIdentifier::from_slice(&NAME_CONSTRAINTS)));
+    let encoded = |oid: &[u64]| yasna::construct_der(|der| der.write_oid(&ObjectIdentifier::from_slice(oid)));
+    let (oid, usage) = (encoded(&NAME_CONSTRAINTS), encoded(&EXTENDED_KEY_USAGE));
     let mut certificate = items(root)?;
     let body = certificate.first_mut().ok_or_else(invalid)?;
     let mut fields = items(body)?;
@@ -127,6 +140,7 @@ fn constrained(root: &[u8], permitted: &[u8]) -> ASN1Result<Vec<u8>> {
     for extension in items(&content(&fields.pop().ok_or_else(invalid)?)?)? {
         match items(&extension)?.as_slice() {
             [id, .., value] if *id == oid => constraints = items(&content(value)?)?,
+            [id, ..] if servers_only && *id == usage => {}
             _ => extensions.push(extension),
         }
     }
@@ -139,6 +153,10 @@ fn constrained(root: &[u8], permitted: &[u8]) -> ASN1Result<Vec<u8>> {
         critical,
         yasna::construct_der(|der| der.write_bytes(&sequence(&constraints))),
     ]));
+    if servers_only {
+        let purposes = yasna::construct_der(|der| der.write_bytes(&sequence(&[encoded(&SERVER_AUTH)])));
+        extensions.push(sequence(&[usage, purposes]));
+    }
     fields.push(tagged(3, sequence(&extensions)));
     *body = sequence(&fields);
     Ok(sequence(&certificate))

@@ -155,11 +155,15 @@ impl TrustFolder {
 
     /// Trusts a site. Fails if the site is trusted with other roots, which an operator has to check first.
     pub fn add(&self, site: &str, roots: &SiteRoots) -> Result<bool, Error> {
+        Ok(self.is_new(site, roots)? && self.write(site, roots)?)
+    }
+
+    /// Whether [`Self::add`] would write these roots, with its errors. Those from before a rotation are not new.
+    pub fn is_new(&self, site: &str, roots: &SiteRoots) -> Result<bool, Error> {
         if self.announced(site)?.is_some_and(|newer| newer.succeeds(roots)) {
             return Ok(false);
         }
-        self.check_new(site, roots)?;
-        self.write(site, roots)
+        self.check_new(site, roots).map(|()| true)
     }
 
     /// Trusts a site that was installed again, and none of its earlier roots.

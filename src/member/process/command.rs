@@ -48,19 +48,6 @@ pub(crate) fn peer_ports(options: &Options, permit: &Permit) -> Vec<u16> {
     }
 }
 
-/// Checks that a joiner can resolve the names of all other members: etcd would retry for half a minute and exit.
-pub async fn names_known(permit: &Permit) -> Result<(), Reason> {
-    let others =
-        permit.grant.initial_cluster.iter().map(|(_, url)| url).filter(|url| **url != permit.grant.peer_url);
-    for url in others {
-        let Some((_, address)) = url.0.split_once("://") else { continue };
-        if let Err(error) = tokio::net::lookup_host(address).await {
-            return Err(Reason::new(Code::PeerDNSUnresolved).detail(format!("{address}: {error}")));
-        }
-    }
-    Ok(())
-}
-
 /// The arguments for a permitted start.
 pub fn arguments(
     options: &Options,

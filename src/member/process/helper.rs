@@ -7,11 +7,13 @@
 //! thread (a current-thread runtime), which exists as long as the process.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal};
+
+use super::hosts;
 
 /// The hidden subcommand.
 pub const SUBCOMMAND: &str = "__etcd";
@@ -34,6 +36,13 @@ fn prepare(args: impl IntoIterator<Item = OsString>) -> io::Result<Command> {
     // The supervisor may have died before the line above; then the signal would never be sent.
     if rustix::process::getppid() != Some(supervisor) {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the supervisor is gone"));
+    }
+    if let Some(file) = std::env::var_os(hosts::VARIABLE)
+        && let Err(error) = hosts::mount(file.as_ref())
+    {
+        // This is the log of etcd. The line must not fail the only start of a joiner.
+        let _ =
+            writeln!(io::stderr(), "quorate: etcd gets no hosts file of its own, and joins later: {error}");
     }
     let mut command = Command::new(etcd);
     command.args(args);

@@ -6,6 +6,7 @@ pub mod child;
 pub mod command;
 pub(crate) mod fatal;
 pub mod helper;
+pub(crate) mod hosts;
 pub mod logs;
 pub mod probe;
 pub(crate) mod strain;

@@ -15,6 +15,7 @@ mod watch;
 use std::future::Future;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use quorate_core::federation::member::{
     DirFacts, EtcdOptions, Incarnation, Left, MemberReport, Process, VolumeUse,
 };
 use quorate_core::federation::watermark::Watermark;
-use quorate_core::id::{ClusterId, IncarnationId, MemberId};
+use quorate_core::id::{ClusterId, IncarnationId, MemberId, PeerUrl};
 use quorate_core::joiner::{self, Joiner};
 use quorate_core::reason::{Code, Reason};
 use quorate_link::backoff::Backoff;
@@ -47,7 +48,7 @@ use crate::peers::proxy::Proxy;
 use crate::process::child::Child;
 use crate::process::logs::Logs;
 use crate::process::strain::Strain;
-use crate::process::{command, fatal};
+use crate::process::{command, fatal, hosts};
 use crate::restore;
 use crate::volume::{Exits, Volume};
 use hand_over::Clients;
@@ -365,7 +366,7 @@ impl Supervisor {
             self.room.defragments.then(|| flags::argument(volume_use::DEFRAGMENT, minor == Minor::V3_5)),
         );
         command::ports_free(&self.options, permit)?;
-        self.names_known(permit).await?;
+        let hosts = self.hosts(permit).await?;
         let log = self.logs.open().map_err(|error| {
             host::refused(format_args!("cannot open {}", self.volume.etcd_log().display()), &error)
         })?;
@@ -373,13 +374,10 @@ impl Supervisor {
         permit.begin(&self.volume).map_err(|error| problem(&error))?;
         self.incarnation = Some(permit.incarnation.clone());
         self.proxy.peers.starting(permit);
-        let child = Child::spawn_with(
-            &etcd,
-            &args,
-            &command::through(self.proxy.address, &self.options, permit),
-            log,
-        )
-        .map_err(|error| host::refused(format_args!("cannot start {}", etcd.display()), &error))?;
+        let mut variables = command::through(self.proxy.address, &self.options, permit).to_vec();
+        variables.extend(hosts.map(|file| (hosts::VARIABLE, file.display().to_string())));
+        let child = Child::spawn_with(&etcd, &args, &variables, log)
+            .map_err(|error| host::refused(format_args!("cannot start {}", etcd.display()), &error))?;
         let now_ms = self.clock.now_ms();
         self.starts += 1;
         let joiner = (permit.how == StartMode::Join).then(Joiner::default);
@@ -409,21 +407,28 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Delays a joiner that cannot resolve the names of the other members, and reports which one. The delay is limited:
-    /// the name of a permanently lost member may be gone too, and must not block its replacement.
-    async fn names_known(&mut self, permit: &guard::Permit) -> Result<(), Reason> {
-        let now_ms = self.clock.now_ms();
-        let known = if permit.how == StartMode::Join { command::names_known(permit).await } else { Ok(()) };
-        let Err(problem) = known else {
-            self.nameless_since_ms = None;
-            return Ok(());
+    /// The hosts file for a joiner that cannot resolve all members. It is delayed for a member whose address is unknown,
+    /// and for a Service that is about to be created. The delay is limited: the name of a permanently lost member may be
+    /// gone too, and must not block its replacement.
+    async fn hosts(&mut self, permit: &guard::Permit) -> Result<Option<PathBuf>, Reason> {
+        let (now_ms, grant, may_mount) = (self.clock.now_ms(), &permit.grant, hosts::may_mount());
+        let members = grant.initial_cluster.iter().filter(|_| permit.how == StartMode::Join);
+        let unresolved = hosts::unresolved(members.map(|(_, url)| url)).await;
+        let is_covered = |url: &PeerUrl| {
+            *url == grant.peer_url || self.proxy.peers.has_route(url) && (may_mount || !url.is_service())
         };
-        let since_ms = *self.nameless_since_ms.get_or_insert(now_ms);
-        if now_ms.saturating_sub(since_ms) < NAMELESS_MS {
-            return Err(problem);
+        if let Some(url) = unresolved.iter().find(|url| !is_covered(url)) {
+            let problem = Reason::new(Code::PeerDNSUnresolved).detail(url.host());
+            if now_ms.saturating_sub(*self.nameless_since_ms.get_or_insert(now_ms)) < NAMELESS_MS {
+                return Err(problem);
+            }
+            tracing::warn!("starting etcd although the name of another member does not resolve: {problem}");
+        } else {
+            self.nameless_since_ms = None;
         }
-        tracing::warn!("starting etcd although the name of another member does not resolve: {problem}");
-        Ok(())
+        let file =
+            (may_mount && !unresolved.is_empty()).then(|| hosts::write(self.volume.root(), &unresolved));
+        file.transpose().map_err(|error| problem(&error))
     }
 
     fn watch(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<Option<()>> {

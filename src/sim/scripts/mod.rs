@@ -13,6 +13,7 @@ mod records;
 mod restarts;
 mod rollback;
 mod rotation;
+mod tiebreaker;
 mod upgrades;
 mod ways_out;
 
@@ -75,6 +76,7 @@ impl Play {
             not_bootstrapped: true,
             loses: false,
             external,
+            tiebreaker: None,
         };
         let mut world =
             World::begin(1, scenario, Options { backups: false, questions: 0, keep_views: 0 }, true);

@@ -100,7 +100,7 @@ fn replaced(text: &str, key: &FederationKey, document: &str) -> String {
 }
 
 /// Replaces a file atomically. One that exists keeps its encoding, mode and owner, and a link to it stays a link.
-pub(super) fn write(path: &Path, content: &str) -> Result<(), Failure> {
+pub(in crate::cmd) fn write(path: &Path, content: &str) -> Result<(), Failure> {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let (before, bytes) = (path.metadata().ok(), std::fs::read(&path).unwrap_or_default());
     let mode = before.as_ref().map_or(durable::PUBLIC, |file| file.mode() & 0o777);

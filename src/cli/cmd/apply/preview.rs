@@ -12,7 +12,7 @@ use quorate_core::membership::preview::{self, Draft};
 use quorate_core::membership::step::Decision;
 use quorate_core::progress;
 use quorate_core::reason::{Code, Reason};
-use quorate_core::report::{FederationReport, SiteReport};
+use quorate_core::report::{FederationReport, PeerReport, SiteReport};
 use quorate_core::restart::upgrade;
 use serde_json::{Value, json};
 use similar::TextDiff;
@@ -45,6 +45,10 @@ pub(in crate::cmd) struct Preview {
     left_out: bool,
     site: String,
     sites: Vec<SiteName>,
+    /// Those of them that no context leads to.
+    machines: Vec<String>,
+    /// What has to be run at these.
+    pub(in crate::cmd) command: String,
     /// Named sites that this agent does not know, or does not reach.
     doubtful: Vec<Reason>,
     /// Sites whose agents hold this very spec.
@@ -103,6 +107,10 @@ impl Preview {
             status.iter().flat_map(|status| &status.sites).filter(holds).map(|site| site.name.clone());
         let running = status.and_then(|status| Some((status.generation.0, status.digest?)));
         let own = report.as_ref().and_then(|report| report.own_digest);
+        let is_machine = |peer: &&PeerReport| {
+            peer.machine
+                && spec.sites().any(|name| name.as_str() == peer.name && !spec.skipped().contains(name))
+        };
         let restored = report.and_then(|report| report.own.as_ref()).is_some_and(|own| own.restore.is_some());
         Self {
             restore: if restored && spec.restore.is_none() { Restore::Dropped } else { Restore::Applied },
@@ -114,6 +122,8 @@ impl Preview {
             doubtful: spec.sites().filter_map(|name| doubt(site, name)).collect(),
             sites: spec.sites().filter(|name| !spec.skipped().contains(name)).cloned().collect(),
             holders: holders.collect(),
+            machines: site.peers.iter().filter(is_machine).map(|peer| peer.name.clone()).collect(),
+            command: "quorate apply -f FILE".to_owned(),
             running,
             diff: diff(before, &spec),
             added: missing(&layout.slots, &old),
@@ -135,6 +145,11 @@ impl Preview {
             Decision::Refuse(reason) => Some(reason),
             Decision::Step(_) | Decision::Wait(_) | Decision::Done => None,
         }
+    }
+
+    /// The sites of the file that a command with contexts cannot write to.
+    pub(super) fn machines(&self) -> impl Iterator<Item = &str> {
+        self.machines.iter().map(String::as_str).filter(|_| matches!(self.place, ManifestFile::Clusters(_)))
     }
 
     /// Sites that the file names and that do not hold it yet. The local one gets it from this command.
@@ -231,12 +246,16 @@ impl Preview {
                 "  it is needed at:      {}{}",
                 list(&needed),
                 match &self.place {
-                    ManifestFile::Clusters(pods) if pods.len() >= self.sites.len() => "",
+                    ManifestFile::Clusters(pods) if pods.len() + self.machines.len() >= self.sites.len() =>
+                        "",
                     ManifestFile::Clusters(_) => "   (name the contexts of all of them)",
                     ManifestFile::New(_) | ManifestFile::Known(_) =>
                         "   (`quorate apply -f FILE` there, the same bytes)",
                 }
             );
+        }
+        for machine in self.machines().filter(|machine| needed.contains(machine)) {
+            let _ = writeln!(text, "  at the machine {machine}, run: {}", self.command);
         }
         if !self.unchanged {
             let verb = if dry_run { "would be written to" } else { "will be written to" };

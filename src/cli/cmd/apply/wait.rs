@@ -64,6 +64,19 @@ pub(super) fn progress(status: Option<&Status>, digest: Digest) -> Progress {
     Progress::Underway(format!("{voters}; {next}"))
 }
 
+/// What the operator has to do at a machine that lacks the file, unless that is down.
+fn awaited_machine(status: &Status, preview: &Preview) -> Option<String> {
+    let digest = Some(preview.digest.to_string());
+    let has_it = |name: &str| status.sites.iter().any(|site| site.name == name && site.spec_digest == digest);
+    // Before a site takes part, the status does not list it as reachable.
+    let is_away = |name: &str| {
+        status.members.iter().any(|member| member.site == name)
+            && status.sites.iter().any(|site| site.name == name && !site.reachable)
+    };
+    let machine = preview.machines().find(|name| !has_it(name) && !is_away(name))?;
+    Some(format!("waiting for the machine {machine}; run there: {}", preview.command))
+}
+
 /// Waits for all; gives one line for each.
 pub(super) async fn all(
     client: &Client,
@@ -82,7 +95,8 @@ pub(super) async fn all(
                 Err(failure) if clock.elapsed() < timeout && failure.exit == Exit::Unreachable => None,
                 Err(failure) => return Err(failure),
             };
-            match progress(status.as_ref(), preview.digest) {
+            let at_machine = status.as_ref().and_then(|status| awaited_machine(status, preview));
+            match at_machine.map_or_else(|| progress(status.as_ref(), preview.digest), Progress::Underway) {
                 Progress::Done(how) => {
                     lines.push(format!("{}: {how}", preview.key));
                     break;

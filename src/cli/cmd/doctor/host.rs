@@ -163,16 +163,16 @@ async fn probe(config: Option<&SiteConfig>, state_dir: &Path, report: &Federatio
     let pair = Pair::at(&folder.join("pki"), "probe");
     let Some(view) = view.as_ref().filter(|_| pair.cert.exists()) else { return Vec::new() };
     let members = view.members.iter().filter_map(|m| Some((m.site()?.to_string(), m.peer_url.to_string())));
-    let others = view.sites.iter().filter(|site| site.name != view.me);
-    let published = others.flat_map(|site| site.observation.iter().flat_map(|seen| &seen.endpoints));
+    let published =
+        view.sites.iter().flat_map(|site| site.observation.iter().flat_map(|seen| &seen.endpoints));
     let routes =
         ObjectName::new(&status.name).map(|name| Routes::new(&name, &[], published)).unwrap_or_default();
-    let (networks, own) =
-        (config.map(|site| site.peer_cidrs.clone()).unwrap_or_default(), Ipv4Addr::UNSPECIFIED);
-    let permitted: Permits = Arc::new(move |ip| permits(&networks, own.into(), ip));
+    let networks = config.map(|site| site.peer_cidrs.clone()).unwrap_or_default();
+    let own = config.map_or_else(|| Ipv4Addr::UNSPECIFIED.into(), |site| site.address);
+    let permitted: Permits = Arc::new(move |ip| permits(&networks, own, ip));
     let probes = members.map(|(site, url)| {
-        let published = routes.to(&PeerUrl(url.as_str().into())).unwrap_or_default().to_vec();
-        let way = Way { published, permits: Some(Arc::clone(&permitted)) };
+        let peer_url = PeerUrl(url.as_str().into());
+        let way = Way::to(&peer_url, routes.to(&peer_url).unwrap_or_default(), Arc::clone(&permitted));
         let roots = state_dir.join("pki/trust").join(&site).join("peer.crt");
         let pair = pair.clone();
         async move {

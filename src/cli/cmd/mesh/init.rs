@@ -1,40 +1,52 @@
 //! `quorate mesh init`.
 
 use std::fs;
-use std::net::IpAddr;
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use quorate_agent::store::{SiteIdentity, StateFolder};
-use quorate_api::config;
+use quorate_api::config::{self, SiteConfig};
 use quorate_core::id::SiteName;
 use quorate_link::durable::{PUBLIC, write_file};
 use quorate_link::pki::SitePki;
 use serde_json::json;
 
+use super::sites_file::{Entry, SitesFile};
 use crate::cmd::Outcome;
+use crate::cmd::target::load;
 use crate::failure::{Exit, Failure};
 use crate::output::{Plain, json, print};
 
+/// The configuration file that the service reads.
+pub(super) const CONFIG: &str = "/etc/quorate/quorate.yaml";
+
 /// Initialize a site: create its root certificates, agent certificate, state folder and configuration
 ///
-/// Existing files are not replaced. The keys of the roots never leave this site.
+/// Existing files are not replaced: for an existing site it only writes the file of --export. The keys of the roots never leave this site.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate mesh init --site east --trust-domain example.com --address 10.0.1.1
-  $ quorate mesh init --site west --trust-domain example.com --address 10.0.2.1 --mesh 6f0c8d1e-0000-4000-8000-000000000001")]
+  $ quorate mesh init --site west --trust-domain example.com --address 10.0.2.1 --mesh 6f0c8d1e-0000-4000-8000-000000000001
+  $ quorate mesh init --site vm --address 192.0.2.7 --export vm.json    # for a mesh of Kubernetes clusters")]
 pub(super) struct Args {
     /// Name of this site; it cannot be changed later
     #[arg(long)]
     site: SiteName,
     /// Trust domain; the same at all sites
-    #[arg(long, value_name = "DOMAIN")]
+    #[arg(long, value_name = "DOMAIN", default_value = super::TRUST_DOMAIN)]
     trust_domain: String,
     /// Address on which agent, members and etcd listen
     #[arg(long, value_name = "IP")]
     address: IpAddr,
-    /// Mesh id that the first site printed; omit it at the first site only
+    /// Address at which other sites reach this machine, if a router translates it to --address
+    #[arg(long, value_name = "IP")]
+    public_address: Option<IpAddr>,
+    /// Write the address and the root certificates of this site to a file, for `mesh add --machine`
+    #[arg(long, value_name = "FILE")]
+    export: Option<PathBuf>,
+    /// Mesh id that the first site printed; omit it at the first site, and before `mesh join`
     #[arg(long, value_name = "UUID")]
     mesh: Option<String>,
     /// State folder of the agent
@@ -50,7 +62,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "DIR", default_value = "/etc/quorate/federations")]
     manifests: PathBuf,
     /// Configuration file to create
-    #[arg(long, value_name = "FILE", default_value = "/etc/quorate/quorate.yaml")]
+    #[arg(long, value_name = "FILE", default_value = CONFIG)]
     config: PathBuf,
     /// Folder with roots that your own authority has signed: agent-ca, peer-ca and client-ca, each with .crt and .key
     #[arg(long, value_name = "DIR")]
@@ -61,7 +73,23 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
-    let Args { site, trust_domain, address, mesh, state_dir, manifests, config, roots, output } = args;
+    let Args {
+        site,
+        trust_domain,
+        address: _,
+        public_address: _,
+        export,
+        mesh,
+        state_dir,
+        manifests,
+        config,
+        roots,
+        output: _,
+    } = args;
+    export.as_deref().map_or(Ok(()), SitesFile::check_place)?;
+    if config.exists() && export.is_some() {
+        return finish(args, &existing(args)?, false);
+    }
     if config.exists() {
         let message = format!("{} already exists; it is not replaced", config.display());
         return Err(
@@ -75,7 +103,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     };
     let text = configuration(args, &mesh);
     // Validates the configuration before anything is created.
-    config::parse(&text).map_err(|error| Failure::new(Exit::Usage, error))?;
+    let settings = config::parse(&text).map_err(|error| Failure::new(Exit::Usage, error))?;
     if let Some(roots) = roots {
         if state_dir.join("pki").exists() {
             let message = format!("{} has roots already; they are not replaced", state_dir.display());
@@ -97,9 +125,62 @@ pub(super) fn run(args: &Args) -> Outcome {
     fs::create_dir_all(manifests)?;
     write_file(config, text.as_bytes(), PUBLIC).map_err(|error| Failure::new(Exit::Usage, error))?;
 
+    finish(args, &settings, first)
+}
+
+/// The configuration of a site that is exported again, if the flags agree with it.
+fn existing(args: &Args) -> Result<SiteConfig, Failure> {
+    let found = load(&args.config, &[])?;
+    let differences = [
+        ("site", found.site != args.site),
+        ("address", found.address != args.address),
+        ("publicAddress", args.public_address.is_some_and(|given| Some(given) != found.public_address)),
+        ("mesh", args.mesh.as_ref().is_some_and(|given| *given != found.mesh)),
+        ("trustDomain", args.trust_domain != super::TRUST_DOMAIN && args.trust_domain != found.trust_domain),
+    ];
+    let Some((key, _)) = differences.into_iter().find(|(_, differs)| *differs) else { return Ok(found) };
+    let message = format!("{} already exists, with another {key}; it is not replaced", args.config.display());
+    Err(Failure::message(Exit::Usage, message)
+        .hint("give the values of that file, or change an address in it first"))
+}
+
+/// Whether a site has neither peers nor federations, so that it can still become part of any mesh.
+pub(super) fn is_unused(state_dir: &Path, pki: &SitePki) -> bool {
+    let has_federations =
+        fs::read_dir(state_dir.join("federations")).is_ok_and(|mut all| all.next().is_some());
+    !has_federations && pki.trust().sites().is_ok_and(|sites| sites == [pki.site()])
+}
+
+/// What other sites have to know about this one.
+pub(super) fn entry(site: &SiteConfig, pki: &SitePki) -> Result<Entry, Failure> {
+    let usage = |error| Failure::new(Exit::Usage, error);
+    Ok(Entry {
+        name: site.site.clone(),
+        endpoints: vec![SocketAddr::new(site.reached_at(), site.ports.agent).to_string()],
+        machine: true,
+        roots: pki.roots().map_err(usage)?,
+        announced: pki
+            .ring()
+            .and_then(|ring| ring.map(|ring| ring.announced()).transpose())
+            .map_err(usage)?,
+    })
+}
+
+/// Writes the file of `--export`, and prints the result.
+fn finish(args: &Args, settings: &SiteConfig, first: bool) -> Outcome {
+    let (
+        Args { config, export, output, .. },
+        SiteConfig { site, trust_domain, mesh, address, state_dir, manifests, .. },
+    ) = (args, settings);
+    if let Some(path) = export {
+        let pki = SitePki::open(state_dir, site.as_str(), trust_domain)
+            .map_err(|error| Failure::new(Exit::Usage, error))?;
+        let fixed = (args.mesh.is_some() || !is_unused(state_dir, &pki)).then(|| mesh.clone());
+        SitesFile::new(fixed, trust_domain.clone(), vec![entry(settings, &pki)?]).write(path)?;
+    }
     if *output != Plain::Table {
         let plain = json!({"site": site, "mesh": mesh, "trustDomain": trust_domain, "address": address,
-            "stateDir": state_dir, "manifests": manifests, "config": config});
+            "stateDir": state_dir, "manifests": manifests, "config": config, "export": export});
         print(&if *output == Plain::Json { json::json(&plain)? } else { json::yaml(&plain)? });
         return Ok(ExitCode::SUCCESS);
     }
@@ -111,10 +192,23 @@ pub(super) fn run(args: &Args) -> Outcome {
     } else {
         String::new()
     };
+    let (id, next) = match export.as_ref().map(|path| path.display()) {
+        Some(path) => (
+            String::new(),
+            format!(
+                "  kubectl quorate mesh add --machine {path} --via CONTEXT   # with a copy of that file, which has no secret\n"
+            ),
+        ),
+        None => (
+            format!(", mesh {mesh}"),
+            format!(
+                "{join}  quorate mesh invite --config {config}   # then accept at the other site\n  quorate agent --config {config}\n"
+            ),
+        ),
+    };
     print(&format!(
-        "site {site} is ready at {address}, mesh {mesh}\n  {state}/pki   the root certificates and keys of this site; keep them safe, and never copy the keys to another site\n  \
-         {config}   check it, and set etcdDir\nnext:\n{join}  quorate mesh invite --config {config}   # then accept at the other site\n  \
-         quorate agent --config {config}\n"
+        "site {site} is ready at {address}{id}\n  {state}/pki   the root certificates and keys of this site; keep them safe, and never copy the keys to another site\n  \
+         {config}   check it, and set etcdDir\nnext:\n{next}"
     ));
     Ok(ExitCode::SUCCESS)
 }
@@ -124,8 +218,9 @@ pub(super) fn new_mesh() -> String {
 }
 
 fn configuration(args: &Args, mesh: &str) -> String {
-    let Args { site, trust_domain, address, mesh: _, state_dir, manifests, config: _, roots: _, output: _ } =
-        args;
+    let Args { site, trust_domain, address, public_address, state_dir, manifests, .. } = args;
+    let public = public_address
+        .map_or_else(|| "#publicAddress: 192.0.2.7".to_owned(), |ip| format!("publicAddress: {ip}"));
     let (state_dir, manifests) = (state_dir.display().to_string(), manifests.display().to_string());
     format!(
         "\
@@ -143,7 +238,9 @@ manifests: {manifests:?}
 
 # Where agent, members and etcd listen.
 address: {address}
-# etcd's peer URLs are https://<slot>.<peerDomain>:<peer port>; every site must be able to resolve these names.
+# Where other sites reach this machine, if a router translates that address.
+{public}
+# etcd's peer URLs are https://<slot>.<peerDomain>:<peer port>. These names need no DNS records.
 peerDomain: {site}.{trust_domain}
 
 # Location of this site; federations can spread their members over the zones.
@@ -187,6 +284,8 @@ mod tests {
             config: folder.path().join(config),
             roots: None,
             output: Plain::Table,
+            export: None,
+            public_address: None,
         };
         run(&args("east", "quorate.yaml")).unwrap();
         let text = fs::read_to_string(folder.path().join("quorate.yaml")).unwrap();

@@ -5,17 +5,27 @@ mod connect;
 mod init;
 mod install;
 mod invite;
+mod join;
+mod sites_file;
 
 use clap::Subcommand;
 
 pub(super) use self::install::diagnose;
 use super::Outcome;
 
+/// The trust domain of a mesh whose operator names none.
+const TRUST_DOMAIN: &str = "quorate.internal";
+
 /// Set up the mesh: agents in Kubernetes clusters, root certificates, and trust between sites
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 A mesh of three Kubernetes clusters:
   $ quorate mesh install --context east --context west --context north
+
+A machine beside those clusters:
+  vm$ quorate mesh init --site vm --address 192.0.2.7 --export vm.json
+  $ quorate mesh add --machine vm.json --via east
+  vm$ quorate mesh join mesh.json
 
 A mesh of two machines:
   east$ quorate mesh init --site east --trust-domain example.com --address 10.0.1.1
@@ -33,6 +43,7 @@ enum Sub {
     Add(install::Add),
     Remove(install::Remove),
     Init(init::Args),
+    Join(join::Args),
     Connect(connect::Args),
     Invite(invite::Invite),
     Accept(invite::Accept),
@@ -45,6 +56,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         Sub::Add(args) => Box::pin(install::add(args)).await,
         Sub::Remove(args) => Box::pin(install::remove(args)).await,
         Sub::Init(args) => init::run(&args),
+        Sub::Join(args) => join::run(args).await,
         Sub::Connect(args) => connect::run(args).await,
         Sub::Invite(args) => invite::invite(args).await,
         Sub::Accept(args) => invite::accept(args).await,

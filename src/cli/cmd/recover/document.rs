@@ -27,7 +27,7 @@ fn without_lost(spec: &Spec, lost: &[SiteName]) -> Option<Vec<ClusterSpec>> {
     left.sort();
     let share = |cluster: &ClusterSpec| {
         let turns = left.iter().cycle().take(slots.len()).filter(|site| ***site == cluster.name);
-        ClusterSpec { members: Some(turns.map(|_| 1).sum()), ..cluster.clone() }
+        ClusterSpec { members: Some(turns.map(|_| 1).sum()), role: None, ..cluster.clone() }
     };
     (slots.iter().all(|slot| lost.contains(&slot.site)) && !left.is_empty())
         .then(|| spec.clusters.iter().map(share).collect())

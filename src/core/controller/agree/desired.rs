@@ -219,6 +219,7 @@ impl Controller {
             lost_members,
             adopts: effective.spec.adopts().cloned(),
             adopt_mode: effective.spec.adopt_mode(),
+            tiebreakers: effective.spec.tiebreakers(),
             max_backup_age_s: self.max_backup_age_s(&effective.spec),
             backup_every_s: self
                 .settings

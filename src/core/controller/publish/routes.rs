@@ -2,6 +2,7 @@
 
 use crate::controller::Controller;
 use crate::federation::observed::MemberEndpoint;
+
 use crate::federation::view::{Desired, MemberView, View};
 use crate::id::{SiteName, Slot};
 use crate::membership::safety;
@@ -16,8 +17,18 @@ pub struct RemoteMembers {
     pub slots: Option<Vec<Slot>>,
     /// The slots of the remote members that applications here may use ([`trust::fallbacks`]).
     pub fallbacks: Option<Vec<Slot>>,
-    /// The local slots whose members are slow or about to be removed, while others serve: clients must leave them.
+    /// The local slots that clients must leave: those of a tiebreaker, and those whose members are slow or about to be
+    /// removed while others serve.
     pub leaves: Vec<Slot>,
+    /// The sites that serve no application, including the local one (rule I23).
+    pub tiebreakers: Vec<SiteName>,
+}
+
+impl RemoteMembers {
+    /// Whether applications may be led to the member of a slot.
+    pub fn serves(&self, slot: &Slot) -> bool {
+        !self.tiebreakers.contains(&slot.site)
+    }
 }
 
 impl Controller {
@@ -33,14 +44,36 @@ impl Controller {
             .map(|(view, desired)| self.about_to_leave(view, &desired))
             .unwrap_or_default();
         leaves.extend(led.into_iter().flat_map(|view| self.passed_by(view, &leaves)).collect::<Vec<_>>());
-        RemoteMembers { endpoints: self.remote_endpoints(), slots: self.all_slots(), fallbacks, leaves }
+        let tiebreakers = self.tiebreakers();
+        if tiebreakers.contains(&self.names.site) {
+            leaves = self.local_slots();
+        }
+        RemoteMembers {
+            endpoints: self.remote_endpoints(),
+            slots: self.all_slots(),
+            fallbacks,
+            leaves,
+            tiebreakers,
+        }
+    }
+
+    /// The tiebreakers of the spec that the members follow, or of the local one before there is any.
+    fn tiebreakers(&self) -> Vec<SiteName> {
+        let own = || self.local_spec.as_ref().map(|own| own.spec.tiebreakers());
+        self.record.agreed().map(|spec| spec.tiebreakers()).or_else(own).unwrap_or_default()
+    }
+
+    /// Whether the local members have to refuse all applications; none while no spec is known.
+    pub fn refuses_applications(&self) -> Option<bool> {
+        (self.record.agreed().is_some() || self.local_spec.is_some())
+            .then(|| self.tiebreakers().contains(&self.names.site))
     }
 
     /// The local slots whose members are to be removed, once another voter serves and stays.
     fn about_to_leave(&self, view: &View, desired: &Desired) -> Vec<Slot> {
         let leaves =
             |member: &MemberView| safety::leaving(view, desired).any(|leaving| leaving.id == member.id);
-        if !view.voters().any(|member| member.liveness.alive() && !leaves(member)) {
+        if !view.voters().any(|member| member.liveness.alive() && !member.tiebreaker && !leaves(member)) {
             return Vec::new();
         }
         let slots = safety::leaving(view, desired).filter_map(|member| member.slot.clone());
@@ -55,8 +88,9 @@ impl Controller {
                 || self.remote_endpoints().iter().any(is_open)
         };
         let slots = |slow: bool| {
-            let voters =
-                view.voters().filter(move |m| m.liveness.alive() && view.slow.contains(&m.id) == slow);
+            let voters = view
+                .voters()
+                .filter(move |m| m.liveness.alive() && !m.tiebreaker && view.slow.contains(&m.id) == slow);
             voters.filter_map(|m| m.slot.as_ref())
         };
         slots(true).filter(|slot| slot.site == self.names.site && slots(false).any(serves)).cloned().collect()

@@ -375,6 +375,7 @@ fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
         version: m.version.map(|v| v.to_string()).unwrap_or_default(),
         leader: view.leader == Some(m.id),
         slow: view.slow.contains(&m.id),
+        tiebreaker: m.tiebreaker,
         restarts: view.reported().find(|local| local.member == Some(m.id)).and_then(restarts),
     }
 }

@@ -53,6 +53,19 @@ fn reach_outranks_a_disk_and_that_a_preference() {
 }
 
 #[test]
+fn a_tiebreaker_leads_only_for_a_fault_of_the_others() {
+    let judged = |tiebreaker: usize, mut view: View| {
+        view.members[tiebreaker].tiebreaker = true;
+        moves(&view, "")
+    };
+    assert_eq!(judged(0, view("abc", &[])), [(2, Cause::Tiebreaker), (3, Cause::Tiebreaker)]);
+    assert_eq!(judged(0, view("abc", &[('b', 3)])), []);
+    assert_eq!(judged(2, view("abc", &[])), []);
+    assert_eq!(judged(2, view("abc", &[('a', 2)])), [(3, Cause::Reach)]);
+    assert_eq!(judged(1, with_disks(view("abc", &[]), [400, 10, 10])), [(3, Cause::Disk), (2, Cause::Disk)]);
+}
+
+#[test]
 fn a_voter_that_is_about_to_stop_does_not_take_over() {
     let changes: [fn(&mut MemberView); 3] =
         [|m| m.admitted = true, |m| m.lag = Some(101), |m| m.slot.as_mut().unwrap().ordinal = 9];
@@ -98,8 +111,8 @@ fn leadership_follows_the_backups_only_to_where_they_work() {
 fn each_attempt_doubles_the_wait_and_begins_it_again() {
     let one = |cause| Move { from: MemberId(1), to: MemberId(2), cause };
     let waits = Cause::ALL.map(|cause| Hysteresis::default().note(&[one(cause)], 0, 7_000, 0));
-    assert_eq!(waits.map(|one| matches!(one, Placement::Waits(_, ms) if ms > 0)), [true; 6]);
-    assert_eq!(Cause::ALL.map(|cause| cause.wait_ms(7_000, 1) / 1_000), [20, 120, 120, 60, 14, 14]);
+    assert_eq!(waits.map(|one| matches!(one, Placement::Waits(_, ms) if ms > 0)), [true; 7]);
+    assert_eq!(Cause::ALL.map(|cause| cause.wait_ms(7_000, 1) / 1_000), [20, 120, 120, 60, 20, 14, 14]);
     let (mut hysteresis, reach) = (Hysteresis::default(), one(Cause::Reach));
     let mut at = |now, moves| hysteresis.note(&[reach], now, 0, moves);
     assert_eq!([at(0, 0), at(9_999, 0)], [Placement::Waits(reach, 10_000); 2]);

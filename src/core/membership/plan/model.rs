@@ -278,6 +278,7 @@ fn apply(model: &mut View, desired: &mut Desired, step: &Step) {
                 moves_to: None,
                 restart: false,
                 admitted: false,
+                tiebreaker: desired.tiebreakers.contains(&slot.site),
                 space: Space::default(),
             });
         }

@@ -52,7 +52,11 @@ pub(super) fn plan(plan: &mut Plan<'_>, common: &Common<'_>, files: Vec<(Slot, u
 
 /// The remote members that admit applications of other sites.
 fn serving(requested: &Requested) -> impl Iterator<Item = &MemberEndpoint> {
-    requested.others.endpoints.iter().filter(|endpoint| !endpoint.clients.is_empty())
+    requested
+        .others
+        .endpoints
+        .iter()
+        .filter(|endpoint| !endpoint.clients.is_empty() && requested.others.serves(&endpoint.slot))
 }
 
 /// Those of them that are not known to be down.
@@ -106,9 +110,16 @@ fn secret<'a>(plan: &mut Plan<'_>, common: &Common<'a>) -> Option<Certificate<'a
         return None;
     };
     let url = |slot| url(&inputs, certificate, slot);
+    let serves = |slot: &&Slot| requested.others.serves(slot);
     let endpoints = Endpoints {
-        serving: common.slots.iter().chain(serving(requested).map(|remote| &remote.slot)).map(url).collect(),
-        possible: requested.others.slots.as_ref().map(|all| all.iter().map(url).collect()),
+        serving: common
+            .slots
+            .iter()
+            .filter(serves)
+            .chain(serving(requested).map(|remote| &remote.slot))
+            .map(url)
+            .collect(),
+        possible: requested.others.slots.as_ref().map(|all| all.iter().filter(serves).map(url).collect()),
     };
     let (provided, checks) = (certificate.provided.cloned(), requested.renewals + client_roots);
     let issue = Call::Local(Work::IssueClient { scope, endpoints, provided, checks });

@@ -34,19 +34,26 @@ pub(in crate::cmd::mesh) struct Install {
     pub(super) common: Common,
 }
 
-/// Add a Kubernetes cluster to a mesh
+/// Add a Kubernetes cluster or a machine to a mesh
 ///
 /// The new cluster gets the values of the first --via, with --values and --set on top. The other clusters get it as a peer, which
-/// restarts their agents but no member.
+/// restarts their agents but no member. For a machine, all clusters get --values and --set.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate mesh add --context south --via east
-  $ quorate mesh add --context south=prod-4 --via prod-1 --via prod-2 --via prod-3")]
+  $ quorate mesh add --context south=prod-4 --via prod-1 --via prod-2 --via prod-3
+  $ quorate mesh add --machine vm.json --via east    # then, at the machine: quorate mesh join mesh.json")]
 pub(in crate::cmd::mesh) struct Add {
     /// Context of the new cluster
-    #[arg(long, value_name = "[NAME=]CONTEXT")]
-    pub(super) context: String,
+    #[arg(long, value_name = "[NAME=]CONTEXT", required_unless_present = "machine")]
+    pub(super) context: Option<String>,
+    /// The file that `mesh init --export` has written at the new machine
+    #[arg(long, value_name = "FILE", conflicts_with = "context")]
+    pub(super) machine: Option<PathBuf>,
+    /// The machine was lost and has been set up again under its name: the clusters accept its new roots
+    #[arg(long, conflicts_with = "context")]
+    pub(super) replace: bool,
     #[command(flatten)]
     pub(super) mesh: Via,
     #[command(flatten)]
@@ -55,7 +62,7 @@ pub(in crate::cmd::mesh) struct Add {
     pub(super) common: Common,
 }
 
-/// Remove a Kubernetes cluster from a mesh: the others no longer trust it
+/// Remove a Kubernetes cluster or a machine from a mesh: the others no longer trust it
 ///
 /// It refuses while a federation of the other clusters still names that one or has a member there. The cluster itself is not
 /// changed, and need not exist any more.
@@ -64,7 +71,7 @@ pub(in crate::cmd::mesh) struct Add {
 Examples:
   $ quorate mesh remove north --via east")]
 pub(in crate::cmd::mesh) struct Remove {
-    /// Name of the cluster in the mesh
+    /// Name of the cluster or machine in the mesh
     pub(super) site: SiteName,
     #[command(flatten)]
     pub(super) mesh: Via,
@@ -106,6 +113,9 @@ pub(super) struct Common {
     /// Change no cluster, and write charts and values to this folder. Repeat it when the agents run, to add their roots and addresses
     #[arg(long, value_name = "DIR")]
     pub(super) output_dir: Option<PathBuf>,
+    /// The file that is written for `mesh join`, if the mesh has machines
+    #[arg(long, value_name = "FILE", default_value = "mesh.json")]
+    pub(super) export: PathBuf,
     /// Change nothing, and make only the checks that need no change
     #[arg(long)]
     pub(super) dry_run: bool,

@@ -29,6 +29,14 @@ pub(super) fn inbound(peer: &PeerReport) -> Option<String> {
     peer.age_ms.is_none_or(|age| age >= REACHABLE_MS).then(|| format!("{} has not connected yet", peer.name))
 }
 
+/// Why an agent lacks a connection to or from a peer.
+pub(in crate::cmd::mesh) fn unlinked(report: &SiteReport, name: &str) -> Option<String> {
+    let Some(peer) = report.peers.iter().find(|peer| peer.name == name && peer.trusted) else {
+        return Some(format!("the roots of {name} are not loaded yet"));
+    };
+    outbound(peer).or_else(|| inbound(peer))
+}
+
 /// The voters of a federation that are not alive.
 const fn absent(status: &Status) -> usize {
     status.arithmetic.voters.saturating_sub(status.arithmetic.alive)

@@ -7,6 +7,7 @@ mod checks;
 mod folder;
 mod health;
 mod jobs;
+mod machines;
 mod overrides;
 mod platform;
 mod progress;
@@ -28,12 +29,14 @@ use tempfile::TempDir;
 
 pub(super) use self::args::{Add, Install, Remove};
 use self::args::{Common, Settings};
+pub(super) use self::health::unlinked;
 use self::overrides::Overrides;
 use self::progress::Progress;
 use self::site::Site;
 use self::values::Request;
 use crate::cmd::Outcome;
 use crate::cmd::mesh::cluster::{Cluster, items};
+use crate::cmd::mesh::sites_file::SitesFile;
 use crate::cmd::status::inactive;
 use crate::cmd::target::full_name;
 use crate::failure::{Exit, Failure};
@@ -47,9 +50,14 @@ pub(super) async fn install(Install { contexts, replace, settings, common }: Ins
     installer.change(sites, &request).await
 }
 
-pub(super) async fn add(Add { context, mesh, settings, common }: Add) -> Outcome {
+pub(super) async fn add(Add { context, machine, replace, mesh, settings, common }: Add) -> Outcome {
     let (mut request, installer) = (request(settings)?, Installer::new(common)?);
-    let new = installer.read(&context).await?;
+    if let Some(file) = machine {
+        let sites = installer.read_mesh(&mesh.via, "").await?;
+        request.machine = Some(machines::introduce(&file, &sites, replace)?);
+        return installer.change(sites, &request).await;
+    }
+    let new = installer.read(&context.unwrap_or_default()).await?;
     let name = values::name_of(&new)?;
     let mut sites = installer.read_mesh(&mesh.via, &name).await?;
     for (only, _) in &mut request.overrides.0 {
@@ -63,12 +71,14 @@ pub(super) async fn remove(Remove { site: name, mesh, common }: Remove) -> Outco
     let installer = Installer::new(common)?;
     let sites = installer.read_mesh(&mesh.via, name.as_str()).await?;
     // After an interrupted removal only its roots are left.
-    let mut known = values::absent(&sites, None).contains(name.as_str());
+    let machines = machines::peers(&sites, &Request::default());
+    let mut known =
+        values::absent(&sites, None).contains(name.as_str()) || machines.contains_key(name.as_str());
     for site in &sites {
         known |= trusted(site).await?.iter().any(|peer| peer == name.as_str());
     }
     if !known {
-        let names: Vec<_> = sites.iter().map(Site::name).collect();
+        let names: Vec<_> = sites.iter().map(Site::name).chain(machines.keys().map(String::as_str)).collect();
         return Err(Failure::message(Exit::Usage, format!("{name} is no cluster of this mesh"))
             .hint(format!("it has {}", names.join(", "))));
     }
@@ -271,6 +281,11 @@ impl Installer {
         let (Self { common, progress, charts: _charts }, removed) = (self, request.removed.as_deref());
         ensure_distinct(&sites)?;
         values::plan(&mut sites, request)?;
+        request.machine.iter().try_for_each(|machine| machines::ensure_admitted(&sites, machine))?;
+        let exports = !machines::peers(&sites, request).is_empty() && !common.dry_run;
+        if exports {
+            SitesFile::check_place(&common.export)?;
+        }
         progress.show("checking the clusters");
         let examine = async |site: &mut Site| {
             site.render().await?;
@@ -320,8 +335,16 @@ impl Installer {
                 findings.extend(prove(&sites, &progress).await?);
             }
         }
+        let exported = exports && machines::export(&mut sites, request, &common.export).await?;
+        if exports && !exported && common.output_dir.is_none() {
+            return Err(Failure::message(
+                Exit::Unreachable,
+                "a cluster has no address at which machines could reach it",
+            )
+            .hint("give each one a gateway with --set mesh.exposure.mode=Gateway"));
+        }
         drop(progress);
-        print(&report::report(&sites, &common, removed, &findings)?);
+        print(&report::report(&sites, &common, (request, exported), &findings)?);
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -4,8 +4,9 @@ use quorate_core::doctor::Finding;
 use serde_json::{Value, json};
 
 use super::args::Common;
+use super::machines;
 use super::site::Site;
-use super::values::has_others;
+use super::values::{Request, has_others};
 use crate::cmd::mesh::cluster::{items, text};
 use crate::failure::Failure;
 use crate::output::{Plain, json};
@@ -13,9 +14,19 @@ use crate::output::{Plain, json};
 pub(super) fn report(
     sites: &[Site],
     common: &Common,
-    removed: Option<&str>,
+    (request, exported): (&Request, bool),
     findings: &[Finding],
 ) -> Result<String, Failure> {
+    let (removed, machines) =
+        (request.removed.as_deref(), machines::peers(sites, request).into_keys().collect::<Vec<_>>());
+    let replaced: String = request.replaced.iter().flat_map(|site| [" --replace ", site]).collect();
+    let join = exported.then(|| {
+        format!(
+            "next, with a copy of that file at {}: quorate mesh join {}{replaced}\n",
+            machines.join(" and at "),
+            common.export.display()
+        )
+    });
     let lacks =
         |site: &&Site| has_others(&site.values) && (site.roots().is_none() || site.endpoints.is_empty());
     let incomplete: Vec<_> =
@@ -24,6 +35,8 @@ pub(super) fn report(
     let plain = json!({
         "mesh": sites.first().map(|site| &site.values["mesh"]["id"]), "dryRun": common.dry_run, "clusters": clusters,
         "removed": removed, "outputDir": common.output_dir, "incomplete": incomplete, "findings": findings,
+        "machines": machines,
+        "export": exported.then_some(&common.export),
     });
     match common.output {
         Plain::Json => json::json(&plain),
@@ -37,6 +50,7 @@ pub(super) fn report(
                     format!("{severity:?}").to_lowercase()
                 )
             }))
+            .chain(join.map(|join| format!("written for the machines: {}\n{join}", common.export.display())))
             .chain([next(sites, common, removed, &incomplete), "\n".to_owned()])
             .collect()),
     }
@@ -63,15 +77,25 @@ fn next(sites: &[Site], common: &Common, removed: Option<&str>, incomplete: &[&s
             "written to {folder}, without the roots or addresses of {}\nnext: commit it, and run this command again when the agents run",
             incomplete.join(", ")
         ),
+        (None, Some(site)) if machines::peers(sites, &Request::default()).contains_key(site) => {
+            format!(
+                "{site} is removed from the mesh\nnext, at that machine: systemctl disable --now quorate-agent"
+            )
+        }
         (None, Some(site)) => format!(
             "{site} is removed from the mesh\nnext, in that cluster: delete its FederatedEtcds, then helm uninstall {release} -n {namespace}"
         ),
         (None, None) => {
             let contexts: Vec<_> = sites.iter().map(|site| site.cluster.context.as_str()).collect();
+            let has_machine = sites
+                .iter()
+                .flat_map(|site| items(&site.values["mesh"]["peers"]))
+                .any(|peer| peer["machine"] == true);
             let agents = sites.first().map(|site| format!(" --agents {namespace}/{}", site.agents()));
             let agents = agents.filter(|flag| flag != " --agents quorate-system/quorate").unwrap_or_default();
             format!(
-                "the mesh is ready\nnext: kubectl quorate apply -f FILE --context {}{agents}",
+                "the {} ready\nnext: kubectl quorate apply -f FILE --context {}{agents}",
+                if has_machine { "clusters are" } else { "mesh is" },
                 contexts.join(" --context ")
             )
         }

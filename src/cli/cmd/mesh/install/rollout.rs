@@ -295,16 +295,10 @@ async fn exchange_roots(sites: &[Site], request: &values::Request) -> Result<Pol
 /// Whether the agent of a site has connections to and from those of all `sites`.
 async fn linked(site: &Site, sites: &[Site]) -> Result<Polled<()>, Failure> {
     let report = site.cluster.agent(site.agents()).site().await?;
-    let unlinked = |name: &str| {
-        let Some(peer) = report.peers.iter().find(|peer| peer.name == name && peer.trusted) else {
-            return Some(format!("the roots of {name} are not loaded yet"));
-        };
-        health::outbound(peer).or_else(|| health::inbound(peer))
-    };
     Ok(sites
         .iter()
         .map(Site::name)
         .filter(|name| *name != site.name())
-        .find_map(unlinked)
+        .find_map(|name| health::unlinked(&report, name))
         .map_or(Polled::Done(()), Polled::Pending))
 }

@@ -69,8 +69,7 @@ impl Site {
         let groups = parsed(&cluster.kubectl(&["get", "--raw=/apis"], "").await?)?["groups"].take();
         // A user who may not read them has to know about them.
         let policies = cluster.get(&["networkpolicies"]).await.unwrap_or_default()["items"].take();
-        let bundles = cluster.get(&["configmaps", "--selector=quorate.dev/kind=bundle"]).await?;
-        let bundle = bundles["items"][0]["data"].clone();
+        let bundle = Self::read_bundle(&cluster).await?;
         let kubernetes = text(&server["gitVersion"]).to_owned();
         let mut site = Self {
             cluster,
@@ -87,6 +86,12 @@ impl Site {
         };
         site.read_gateways().await?;
         Ok(site)
+    }
+
+    /// What the agent of a cluster has published.
+    pub(super) async fn read_bundle(cluster: &Cluster) -> Result<Value, Failure> {
+        Ok(cluster.get(&["configmaps", "--selector=quorate.dev/kind=bundle"]).await?["items"][0]["data"]
+            .clone())
     }
 
     async fn read_gateways(&mut self) -> Result<(), Failure> {

@@ -47,6 +47,25 @@ fn clusters_differ_only_in_their_own_section_and_a_repetition_changes_nothing() 
 }
 
 #[test]
+fn a_machine_needs_no_context_and_reaches_the_values_of_a_new_cluster() {
+    let (mut before, vm) = (mesh(&[]), json!({"name": "vm", "endpoint": "192.0.2.7:8443", "machine": true}));
+    for values in &mut before {
+        values["mesh"]["peers"].as_array_mut().unwrap().push(vm.clone());
+    }
+    let with = |context| {
+        planned(
+            before.iter().map(installed).chain([new(context)]).collect(),
+            &["mesh.peerCIDRs=[10.0.0.0/8]"],
+        )
+    };
+    let after = with("south").unwrap();
+    assert_eq!(after[2].values["mesh"]["peers"][2], vm);
+    let outside = machines::ensure_admitted(&after, &vm).unwrap_err();
+    assert_eq!(outside.remedy(), Some("add --set 'mesh.peerCIDRs=[10.0.0.0/8, 192.0.2.7/32]'"));
+    assert!(with("vm").unwrap_err().causes().contains("a machine named vm"));
+}
+
+#[test]
 fn a_new_cluster_inherits_all_but_addresses() {
     let before = mesh(&["mesh.exposure.address=192.0.2.1", "logLevel=debug"]);
     let south = Site {

@@ -7,12 +7,12 @@ use quorate_kubernetes::names::NODE_ZONE;
 use serde_json::{Value, json};
 
 use super::overrides::{Overrides, merge};
-use super::platform;
 use super::site::Site;
+use super::{machines, platform};
+use crate::cmd::mesh::TRUST_DOMAIN;
 use crate::cmd::mesh::cluster::{items, text};
 use crate::failure::{Exit, Failure};
 
-const TRUST_DOMAIN: &str = "quorate.internal";
 const GATEWAY: &str = "Gateway";
 /// What a new cluster does not take over from the values of an existing one: a section and its field.
 const LOCAL: [(&str, &str); 9] = [
@@ -39,6 +39,8 @@ pub(super) struct Request {
     pub(super) removed: Option<String>,
     /// The sites that were lost and are installed again.
     pub(super) replaced: Vec<String>,
+    /// The entry of `mesh.peers` for a machine that is added.
+    pub(super) machine: Option<Value>,
 }
 
 fn refusal(exit: Exit, message: String, hint: &str) -> Failure {
@@ -69,13 +71,13 @@ pub(super) fn name_of(site: &Site) -> Result<String, Failure> {
     Ok(name?.to_string())
 }
 
-/// The peers of existing releases that are not among `sites`.
+/// The clusters that are peers of existing releases, and are not among `sites`.
 pub(super) fn absent(sites: &[Site], removed: Option<&str>) -> BTreeSet<String> {
     let peers = sites
         .iter()
         .filter_map(|site| site.installed.as_ref())
         .flat_map(|values| items(&values["mesh"]["peers"]));
-    let names = peers.map(|peer| text(&peer["name"]));
+    let names = peers.filter(|peer| peer["machine"] != true).map(|peer| text(&peer["name"]));
     names
         .filter(|name| Some(*name) != removed && sites.iter().all(|site| site.name() != *name))
         .map(str::to_owned)
@@ -90,6 +92,13 @@ pub(super) fn plan(sites: &mut [Site], request: &Request) -> Result<(), Failure>
             Exit::Usage,
             format!("two contexts are both cluster {twice}"),
             "name each cluster once, a new one as --context NAME=CONTEXT",
+        ));
+    }
+    if let Some(name) = machines::peers(sites, request).into_keys().find(|name| names.contains(name)) {
+        return Err(refusal(
+            Exit::Usage,
+            format!("the mesh has a machine named {name}"),
+            "name the cluster: --context NAME=CONTEXT",
         ));
     }
     let with_values = request.overrides.0.iter().filter_map(|(only, _)| Some(("--values", only.as_ref()?)));
@@ -320,7 +329,7 @@ fn listener(site: &Site, choice: Option<&str>) -> Result<Option<Value>, Failure>
     }
 }
 
-/// Lists all clusters in the values of each, with the endpoints that are known by now.
+/// Lists all sites in the values of each, with the endpoints that are known by now.
 pub(super) fn set_peers(sites: &mut [Site], request: &Request) {
     // Without a gateway an endpoint may be the operator's own way to that cluster, which stays.
     let replaces = |site: &Site| {
@@ -328,6 +337,7 @@ pub(super) fn set_peers(sites: &mut [Site], request: &Request) {
     };
     let all: Vec<_> =
         sites.iter().map(|site| (site.name().to_owned(), site.endpoints.clone(), replaces(site))).collect();
+    let machines = machines::peers(sites, request);
     for site in sites {
         let known = site.installed.iter().flat_map(|values| items(&values["mesh"]["peers"]));
         let mut peers: BTreeMap<&str, Value> =
@@ -344,6 +354,7 @@ pub(super) fn set_peers(sites: &mut [Site], request: &Request) {
                 }
             }
         }
+        peers.extend(machines.iter().map(|(name, peer)| (name.as_str(), peer.clone())));
         let given = request.overrides.of(site.name());
         for peer in items(&given["mesh"]["peers"]) {
             merge(peers.entry(text(&peer["name"])).or_default(), peer);
