@@ -619,6 +619,14 @@ spec:
                         bootstrap.
                       nullable: true
                       type: boolean
+                    role:
+                      description: |-
+                        A special purpose of a site. `Tiebreaker`: it has one voter, which stores all data, serves no application, and leads
+                        only while that keeps more sites writing. Absent: its voters serve applications.
+                      enum:
+                      - Tiebreaker
+                      nullable: true
+                      type: string
                     zones:
                       description: "Zones over which its voters are spread, in this order. Absent: one zone."
                       items:
@@ -638,6 +646,13 @@ spec:
                   required:
                   - name
                   type: object
+                  x-kubernetes-validations:
+                  - message: is not valid; see `quorate validate`
+                    messageExpression: "'the tiebreaker ' + self.name + ' has exactly one voter (rule I23); leave members out'"
+                    rule: "!has(self.role) || !has(self.members) || self.members == 1"
+                  - message: is not valid; see `quorate validate`
+                    messageExpression: "'the tiebreaker ' + self.name + ' cannot be preferred (rule I23); prefer another cluster'"
+                    rule: "!has(self.role) || !has(self.preferred) || !self.preferred"
                 maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:
@@ -1206,19 +1221,23 @@ spec:
               message: must name at least one cluster
               rule: size(self.clusters) > 0
             - message: must have at least one voter
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum()) > 0"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) > 0"
             - message: >-
                 an even number of voters survives no more losses than one voter less, and stops
                 sooner; use an odd number
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum()) % 2 == 1 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum()) == 0"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) % 2 == 1 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) == 0"
             - message: the number is more than the 7 voters that etcd serves well
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum()) <= 7 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum()) % 2 == 0"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) <= 7 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) % 2 == 0"
             - message: "one voter survives nothing; set spec.allowSingleVoter: true if that is wanted"
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum()) != 1 || (has(self.allowSingleVoter) && self.allowSingleVoter)"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) != 1 || (has(self.allowSingleVoter) && self.allowSingleVoter)"
             - message: >-
                 the clusters' members add up to another number than the voters that
                 spec.members asks for
-              rule: "!(self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum()) || (!self.clusters.exists(c, !has(c.members)) && self.clusters.map(c, has(c.members) ? c.members : 0).sum() != (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members)) ? (self.clusters.map(c, has(c.members) ? c.members : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : 0).sum())))"
+              rule: "!(self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) || (!self.clusters.exists(c, !has(c.members) && !has(c.role)) && self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() != (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum())))"
+            - message: >-
+                every voter is a tiebreaker, so none would serve applications (rule I23); give
+                a voter to a cluster without a role
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) == 0 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) != size(self.clusters.filter(c, has(c.role)))"
             - message: "fewer than three clusters cannot survive the loss of either: a majority of the voters sits in one of them; add a third cluster with one voter"
               rule: "!has(self.survive) || self.survive != 'Cluster' || size(self.clusters) > 2"
             - message: is not valid; see `quorate validate`
@@ -1733,6 +1752,9 @@ spec:
                     state:
                       description: "`alive`, `unknown` or `dead`."
                       type: string
+                    tiebreaker:
+                      description: It serves no application, because its cluster has the role `Tiebreaker`.
+                      type: boolean
                     version:
                       description: Its etcd's version.
                       type: string

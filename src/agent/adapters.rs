@@ -102,6 +102,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn permit_eviction(&self, slot: Option<&Slot>) -> impl Future<Output = Result<(), Fault>> + Send;
     /// The addresses at which other sites reach the local members, where the peer URLs are not enough.
     fn endpoints(&self) -> Vec<MemberEndpoint>;
+    /// The addresses at which the local members reach each other, where the peer URLs are not enough.
+    fn local_endpoints(&self) -> Vec<MemberEndpoint> {
+        Vec::new()
+    }
     /// The nodes of the local members, if the site has several.
     fn nodes(&self) -> Vec<Placed> {
         Vec::new()

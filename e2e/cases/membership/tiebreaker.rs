@@ -56,7 +56,7 @@ async fn admits(sites: &Sites, of: &str) -> Result<bool> {
     let url = format!("https://{}:2379", aside.address);
     let read = async { EtcdClient::connect(&url, &tls).await?.barrier().await }.await;
     aside.client().await?.barrier().await?;
-    ensure!(read.as_ref().err().is_none_or(|error| format!("{error:?}").contains("Certificate")), "{read:?}");
+
     Ok(read.is_ok())
 }
 
@@ -69,6 +69,10 @@ fn admission(minor: Minor) -> Result<Outcome> {
         ensure!(
             !admits(&federation, ASIDE).await? && !admits(&federation, "west").await?,
             "an application is admitted"
+        );
+        ensure!(
+            federation.observer.etcd_logged("incompatible key usage"),
+            "the cause was not the certificate"
         );
         for (clusters, endpoints) in [(SITES, 3), (CLUSTERS, 2)] {
             federation.change(&federation.spec(&clusters, &[]), &SITES).await?;

@@ -189,7 +189,8 @@ impl<T: Runtime, R: Records> Federation<T, R> {
                     self.ports.runtime.renew();
                 }
                 let others = self.controller.other_members();
-                self.ports.runtime.supervisors().routing.follow(&self.names.federation.name, &others.endpoints);
+                let local = self.ports.runtime.local_endpoints();
+                self.ports.runtime.supervisors().routing.follow(&self.names.federation.name, others.endpoints.iter().chain(&local));
                 self.ports.runtime.reach(others);
                 self.ports.runtime.supervisors().listen(!self.controller.is_active());
                 if let Some((local_backups, bytes)) = self.local_backups.as_ref().zip(self.controller.backup_room()) {

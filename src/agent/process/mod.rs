@@ -8,6 +8,7 @@ pub mod machine;
 mod slot;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,6 +147,22 @@ impl RuntimeState {
     fn address(&self, slot: &Slot) -> Result<Address, Fault> {
         let found = self.addresses.get(&self.federation, slot);
         found.ok_or_else(|| Fault::new(format!("{slot} has no address yet")))
+    }
+
+    /// Where the supervised members listen for peers, at the IP address `public` if there is one.
+    fn endpoints(&self, public: Option<IpAddr>) -> Vec<MemberEndpoint> {
+        let endpoint = |slot: Slot| {
+            let addresses = self.address(&slot).ok()?.published(public);
+            Some(MemberEndpoint {
+                slot,
+                seq: self.started_s,
+                addresses,
+                hosts: Vec::new(),
+                clients: Vec::new(),
+                gateway: false,
+            })
+        };
+        self.supervisors.slots().into_iter().filter_map(endpoint).collect()
     }
 
     /// Writes to the disk, so it runs on a blocking thread.
@@ -322,19 +339,12 @@ impl Runtime for ProcessRuntime {
     }
 
     fn endpoints(&self) -> Vec<MemberEndpoint> {
-        let RuntimeState { site, supervisors, started_s, .. } = &*self.shared;
-        let endpoint = |slot: Slot| {
-            let addresses = self.shared.address(&slot).ok()?.published(site.public_address);
-            Some(MemberEndpoint {
-                slot,
-                seq: *started_s,
-                addresses,
-                hosts: Vec::new(),
-                clients: Vec::new(),
-                gateway: false,
-            })
-        };
-        supervisors.slots().into_iter().filter_map(endpoint).collect()
+        self.shared.endpoints(self.shared.site.public_address)
+    }
+
+    /// A router may not lead the public address back into its own network.
+    fn local_endpoints(&self) -> Vec<MemberEndpoint> {
+        self.shared.endpoints(None)
     }
 
     fn reach(&self, _: RemoteMembers) {}

@@ -44,8 +44,12 @@ impl Routing {
         }
     }
 
-    /// Takes what the other sites publish.
-    pub fn follow(&self, federation: &ObjectName, endpoints: &[MemberEndpoint]) {
+    /// Takes the present addresses of the members.
+    pub fn follow<'a>(
+        &self,
+        federation: &ObjectName,
+        endpoints: impl IntoIterator<Item = &'a MemberEndpoint>,
+    ) {
         let routes = Routes::new(federation, &self.site.peer_cidrs, endpoints);
         self.subscription.send_if_modified(|now| std::mem::replace(&mut now.routes, routes) != now.routes);
     }

@@ -17,6 +17,7 @@ use quorate_core::report::FederationReport;
 use quorate_link::causes::chain;
 use quorate_link::clock::{Clock, seconds};
 use quorate_link::etcd::peer_port;
+use quorate_link::options::{self, Options};
 use quorate_link::pki::{self, Pair};
 use quorate_link::tls::EtcdTls;
 use quorate_link::transport::way::{Permits, Way};
@@ -163,16 +164,24 @@ async fn probe(config: Option<&SiteConfig>, state_dir: &Path, report: &Federatio
     let pair = Pair::at(&folder.join("pki"), "probe");
     let Some(view) = view.as_ref().filter(|_| pair.cert.exists()) else { return Vec::new() };
     let members = view.members.iter().filter_map(|m| Some((m.site()?.to_string(), m.peer_url.to_string())));
-    let published =
-        view.sites.iter().flat_map(|site| site.observation.iter().flat_map(|seen| &seen.endpoints));
+    let others = view.sites.iter().filter(|site| site.name != view.me);
+    let published = others.flat_map(|site| site.observation.iter().flat_map(|seen| &seen.endpoints));
     let routes =
         ObjectName::new(&status.name).map(|name| Routes::new(&name, &[], published)).unwrap_or_default();
     let networks = config.map(|site| site.peer_cidrs.clone()).unwrap_or_default();
     let own = config.map_or_else(|| Ipv4Addr::UNSPECIFIED.into(), |site| site.address);
     let permitted: Permits = Arc::new(move |ip| permits(&networks, own, ip));
+    let local = find(&folder, &|path| path.ends_with(options::FILE));
+    let local: Vec<_> = local.iter().filter_map(|file| Options::load(file).ok()).collect();
     let probes = members.map(|(site, url)| {
         let peer_url = PeerUrl(url.as_str().into());
-        let way = Way::to(&peer_url, routes.to(&peer_url).unwrap_or_default(), Arc::clone(&permitted));
+        let here = local.iter().find(|member| member.peer_url == peer_url);
+        let addresses = here.map(|member| vec![member.address(member.ports.peer).to_string()]);
+        let way = Way::to(
+            &peer_url,
+            addresses.or_else(|| routes.to(&peer_url)).unwrap_or_default(),
+            Arc::clone(&permitted),
+        );
         let roots = state_dir.join("pki/trust").join(&site).join("peer.crt");
         let pair = pair.clone();
         async move {
