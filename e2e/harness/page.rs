@@ -182,7 +182,10 @@ mod tests {
     #[test]
     fn every_command_of_every_page_has_a_test() {
         let mut cases = String::new();
-        for folder in ["e2e/kubernetes/cases", "e2e/kubernetes/cases/past"].map(in_checkout) {
+        for folder in
+            ["e2e/kubernetes/cases", "e2e/kubernetes/cases/applications", "e2e/kubernetes/cases/past"]
+                .map(in_checkout)
+        {
             cases.extend(
                 files(&folder).iter().map(|file| std::fs::read_to_string(folder.join(file)).unwrap()),
             );

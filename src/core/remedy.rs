@@ -407,7 +407,12 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::SpecRejected => vec![correct("spec")],
         C::AdoptNameClash => vec![correct("metadata.name")],
         C::SingleVoterNotAllowed => vec![Remedy::edit(Edit::Set, "spec.allowSingleVoter").value(true)],
-        C::DomainBound | C::TooFar | C::SlowFailover | C::SurvivorLeftOut | C::BackupMissing => {
+        C::DomainBound
+        | C::TooFar
+        | C::SlowFailover
+        | C::SurvivorLeftOut
+        | C::OnlyTiebreakers
+        | C::BackupMissing => {
             vec![correct("spec.clusters")]
         }
         C::Paused => vec![case.at_site(remove("metadata.annotations.quorate.dev/pause"))],

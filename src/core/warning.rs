@@ -9,7 +9,8 @@ use crate::membership::{links, placement};
 use crate::reason::{Code, Reason};
 
 /// The reasons that a warning can have.
-pub const REASONS: [Code; 8] = [
+pub const REASONS: [Code; 9] = [
+    Code::OnlyTiebreakers,
     Code::DuplicateAgent,
     Code::MemberStuck,
     Code::EtcdRestarts,
@@ -49,6 +50,9 @@ fn about(code: Code, m: &MemberView) -> Reason {
 pub fn of(view: &View, unix_s: u64) -> Vec<Reason> {
     let reports = || view.members.iter().filter_map(|m| Some((m, view.report(m)?)));
     let mut all = Vec::new();
+    if view.voters().all(|m| m.tiebreaker) {
+        all.extend(view.voters().next().map(|m| about(Code::OnlyTiebreakers, m)));
+    }
     // A member that is cut off from a majority has a better explanation.
     let is_linked = |m: &MemberView| links::reach(view, m, links::DOWN) * 2 > view.voters().count();
     let stuck = reports().filter(|(m, local)| local.stuck && (local.status.is_none() || is_linked(m)));

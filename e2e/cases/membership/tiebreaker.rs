@@ -171,6 +171,10 @@ fn survivor(minor: Minor) -> Result<Outcome> {
         let is_new =
             |now: &Statuses| now.values().all(|status| status.epoch.0 == 2 && status.leader.is_some());
         federation.until("a new etcd at the tiebreaker", is_new).await?;
+        let warns = |now: &Statuses| {
+            now.values().flat_map(|status| &status.warnings).any(|found| found.reason == "OnlyTiebreakers")
+        };
+        federation.until("the warning", warns).await?;
         let refusal = quorate(&federation, ASIDE, &["endpoints"]).await?.stderr;
         ensure!(String::from_utf8_lossy(&refusal).contains("I23"), "{}", String::from_utf8_lossy(&refusal));
 
@@ -181,6 +185,7 @@ fn survivor(minor: Minor) -> Result<Outcome> {
         }
         federation.until("all sites in the new etcd", |now| now.len() == 3 && is_new(now)).await?;
         federation.settled(&SITES).await?;
+        federation.until("the end of the warning", |now| !warns(now)).await?;
         federation.until_executor("another leader", |status| status.observed_from != ASIDE).await?;
         let lost = verify(&federation.voters().await?, acknowledged).await?.lost;
         Ok(Outcome { acknowledged, lost, voters: 3, cluster_ids: 2, ..Outcome::default() })

@@ -328,6 +328,9 @@ impl Code {
             }
             Self::EtcdRestarts => "it starts etcd again after each exit",
             Self::LinkUnreliable | Self::HostLimit | Self::BackupCostly => "everything goes on as before",
+            Self::OnlyTiebreakers => {
+                "it keeps the data and the backups, and adds the members that the spec names"
+            }
             Self::DuplicateAgent => "the later agent is refused, and starts no member",
             Self::MemberLost => "it removes the member once a new one can take its place",
             Self::JoinBackoff => "it fills other slots first",
@@ -499,6 +502,7 @@ impl Code {
             | Self::RestoreUsed
             | Self::SourceUnusable
             | Self::StoreUnreadable
+            | Self::OnlyTiebreakers
             | Self::Retired => Topic::Spec,
             Self::IntentUnresolved
             | Self::UrlTooFresh
