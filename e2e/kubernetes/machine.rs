@@ -54,9 +54,7 @@ impl Machine {
         fs::write(disk.path().join("etc/hosts"), "127.0.0.1 localhost\n")?;
         let programs = disk.path().join("usr/local/bin");
         symlink(binary()?.canonicalize()?, programs.join("quorate"))?;
-        for program in ["etcd", "etcdctl"] {
-            symlink(etcd(Minor::V3_6)?.join(program), programs.join(program))?;
-        }
+        symlink(etcd(Minor::V3_6)?.join("etcd"), programs.join("etcd"))?;
         fs::write(programs.join("systemctl"), SYSTEMCTL)?;
         fs::set_permissions(programs.join("systemctl"), fs::Permissions::from_mode(0o755))?;
         let mut machine = Self { running: None, disk, home: home.to_owned() };

@@ -70,10 +70,11 @@ fn admission(minor: Minor) -> Result<Outcome> {
             !admits(&federation, ASIDE).await? && !admits(&federation, "west").await?,
             "an application is admitted"
         );
-        ensure!(
-            federation.observer.etcd_logged("incompatible key usage"),
-            "the cause was not the certificate"
-        );
+        // The JSON gateway of etcd connects to its own port, and is refused too.
+        let own = format!("\"remote-addr\":\"{}:", federation.site(ASIDE)?.address);
+        let log = std::fs::read_to_string(federation.volume(ASIDE)?.join("etcd.log"))?;
+        let is_refusal = |line: &str| line.contains("incompatible key usage") && !line.contains(&own);
+        ensure!(log.lines().any(is_refusal), "the cause was not the certificate");
         for (clusters, endpoints) in [(SITES, 3), (CLUSTERS, 2)] {
             federation.change(&federation.spec(&clusters, &[]), &SITES).await?;
             eventually(async || {

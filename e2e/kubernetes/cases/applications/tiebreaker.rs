@@ -100,13 +100,12 @@ impl<'a> Sites<'a> {
         let fallbacks = east.names(namespace(), "endpointslice", "quorate.dev/kind=fallback").await?;
         ensure!(fallbacks.iter().all(|name| name.starts_with("main-west")), "{fallbacks:?}");
         let get = format!(
-            "etcdctl --endpoints https://{ADDRESS}:2379 --cacert client/ca.crt --cert client/tls.crt --key client/tls.key get a"
+            "curl --local-port 31999 --insecure --cert client/tls.crt --key client/tls.key https://{ADDRESS}:2379/version"
         );
         let log = format!("/var/lib/quorate/federations/{}.main/members/main-vm-0/etcd.log", namespace());
-        self.vm
-            .run(&format!("if {get}; then exit 1; fi; grep -m 1 'incompatible key usage' {log}"))
-            .await
-            .map(drop)
+        self.vm.run(&format!("! {get}")).await?;
+        let cause = format!("grep ':31999.*incompatible key usage' {log}");
+        until("the cause in the log", HEALED, async || self.vm.run(&cause).await.map(|_| Some(()))).await
     }
 
     /// The seconds from a cut between the clusters until both write, and from its end until the machine has handed over.

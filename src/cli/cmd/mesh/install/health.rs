@@ -81,8 +81,10 @@ impl Health {
 
     /// Whether a site misses the messages of an agent that has yet to get its new address.
     fn is_missed(&self, site: &str, sites: &[Site]) -> bool {
-        let site = sites.iter().find(|one| one.name() == site);
-        site.is_some_and(|site| sites.iter().any(|from| matches!(self.fault(from, site), Some((_, false)))))
+        let Some(site) = sites.iter().find(|one| one.name() == site) else { return false };
+        let mut peers = self.0.get(site.name()).into_iter().flat_map(|(report, _)| &report.peers);
+        (site.has_moved && peers.any(|peer| inbound(peer).is_some()))
+            || sites.iter().any(|from| matches!(self.fault(from, site), Some((_, false))))
     }
 
     /// Whether some agent misses a voter of this site.
@@ -97,8 +99,10 @@ impl Health {
     }
 
     /// The first federation that has its quorum only through this site, because voters of other sites are missing.
-    pub(super) fn depending_on(&self, site: &str) -> Option<String> {
-        self.statuses().filter(|status| has_quorum(status)).find_map(|status| {
+    pub(super) fn depending_on(&self, site: &str, sites: &[Site]) -> Option<String> {
+        let seen =
+            self.0.iter().filter(|(from, _)| !self.is_missed(from, sites)).flat_map(|(_, (_, all))| all);
+        seen.filter(|status| !inactive(status) && has_quorum(status)).find_map(|status| {
             let lost = status.members.iter().find(|one| one.role == "voter" && one.state != "alive" && one.site != site)?;
             let here = voters_at(status, site).filter(|alive| *alive).count();
             (status.arithmetic.alive.saturating_sub(here) < status.arithmetic.quorum).then(|| {

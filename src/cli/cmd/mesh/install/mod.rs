@@ -317,6 +317,7 @@ impl Installer {
         } else if !common.dry_run {
             let (checks, proves) = (!common.skip_checks, !common.skip_checks && removed.is_none());
             trial::run(&mut sites, proves, &progress).await?;
+            values::note_moves(&mut sites, request);
             for site in &mut sites {
                 site.awaits_upgrade = site.version.is_some();
             }

@@ -92,7 +92,10 @@ async fn releases(
         given.insert(site.name().to_owned(), site.values["mesh"]["peers"].clone());
         if checks && replaces_gateway(site).await? {
             let spare = async || {
-                Ok(read(sites).await.depending_on(site.name()).map_or(Polled::Done(()), Polled::Pending))
+                Ok(read(sites)
+                    .await
+                    .depending_on(site.name(), sites)
+                    .map_or(Polled::Done(()), Polled::Pending))
             };
             let hint = "bring that member back, as `quorate status` advises, and run the command again; --skip-checks goes on regardless";
             progress.until(site.name(), hint, spare).await?;
@@ -190,6 +193,7 @@ async fn follow_addresses(sites: &mut [Site], progress: &Progress) -> Result<(),
     for site in sites {
         if let Some(now) = moved(site).await? {
             progress.done(&format!("{}: other clusters now enter at {}", site.name(), now.join(", ")));
+            site.has_moved |= !site.endpoints.is_empty();
             site.endpoints = now;
         }
     }

@@ -40,6 +40,8 @@ pub(super) struct Site {
     pub(super) endpoints: Vec<String>,
     /// Whether its release still has the values from before this command. Then its endpoints may not serve yet.
     pub(super) awaits_upgrade: bool,
+    /// Whether other sites know it under an earlier address. Machines do so until they join again, after this command.
+    pub(super) has_moved: bool,
 }
 
 impl Site {

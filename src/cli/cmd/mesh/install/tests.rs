@@ -281,6 +281,35 @@ fn an_upgrade_waits_for_each_voter_that_was_alive_before() {
     assert!(health::Health::default().weakened(&health(3, 3), &[]).is_some());
 }
 
+/// Old connections may outlive the address, and end with the first restart.
+#[test]
+fn an_upgrade_does_not_wait_for_what_a_moved_cluster_cannot_hear() {
+    use quorate_core::report::{PeerReport, SiteReport};
+    let mut sites: Vec<_> = mesh(&[]).iter().map(installed).collect();
+    let at_west = |age_ms: u64, alive: usize| {
+        let status = crate::cmd::status::tests::fixture(|status| {
+            status.arithmetic.alive = alive;
+            for member in status.members.iter_mut().filter(|member| alive < 3 && member.site == "north") {
+                member.state = "unknown".to_owned();
+            }
+        });
+        let peers =
+            vec![PeerReport { name: "north".to_owned(), age_ms: Some(age_ms), ..PeerReport::default() }];
+        health::Health(
+            [("west".to_owned(), (SiteReport { peers, ..SiteReport::default() }, vec![status]))].into(),
+        )
+    };
+    for (endpoint, age_ms, waits) in [("a:1", 60_000, true), ("b:1", 60_000, false), ("c:1", 0, true)] {
+        sites[1].endpoints = vec![endpoint.to_owned()];
+        values::plan(&mut sites, &Request::default()).unwrap();
+        values::note_moves(&mut sites, &Request::default());
+        let now = at_west(age_ms, 2);
+        let found = [now.weakened(&at_west(0, 3), &sites), now.depending_on("west", &sites)];
+        assert_eq!(found.map(|why| why.is_some()), [waits; 2], "{endpoint}");
+        sites[0].installed = Some(sites[0].values.clone());
+    }
+}
+
 #[test]
 fn a_gateway_is_not_replaced_while_an_etcd_depends_on_its_cluster() {
     let without = |lost: &str| {
@@ -292,7 +321,7 @@ fn a_gateway_is_not_replaced_while_an_etcd_depends_on_its_cluster() {
         let health = health::Health(
             [("east".to_owned(), (quorate_core::report::SiteReport::default(), vec![status]))].into(),
         );
-        ["east", "west"].map(|site| (health.depending_on(site).is_some(), health.lacks_voters(site)))
+        ["east", "west"].map(|site| (health.depending_on(site, &[]).is_some(), health.lacks_voters(site)))
     };
     assert_eq!(without("none"), [(false, false); 2]);
     assert_eq!(without("west"), [(true, false), (false, true)]);

@@ -364,6 +364,24 @@ pub(super) fn set_peers(sites: &mut [Site], request: &Request) {
     }
 }
 
+/// Marks the sites that get another endpoint in the values of some cluster.
+pub(super) fn note_moves(sites: &mut [Site], request: &Request) {
+    set_peers(sites, request);
+    let endpoint = |values: &Value, name: &str| {
+        items(&values["mesh"]["peers"]).find(|peer| peer["name"] == name)?.get("endpoint").cloned()
+    };
+    let has_moved = |name: &str| {
+        sites.iter().any(|site| {
+            let known = site.installed.as_ref().and_then(|installed| endpoint(installed, name));
+            known.is_some() && known != endpoint(&site.values, name)
+        })
+    };
+    let all: Vec<bool> = sites.iter().map(|site| has_moved(site.name())).collect();
+    for (site, has_moved) in sites.iter_mut().zip(all) {
+        site.has_moved = has_moved;
+    }
+}
+
 /// For a cluster that changes to a gateway: the values with which only agents use it. Its members follow when the links
 /// have proven that it works, and then the agents need no other entrance.
 pub(super) fn first_stage(site: &mut Site) -> Option<Value> {
