@@ -189,11 +189,14 @@ async fn create(
 /// again, as all clients of Kubernetes do.
 async fn watch(objects: Api<PartialObjectMeta<ConfigMap>>, name: String, seen: Arc<Mutex<Numbers>>) {
     let config = watcher::Config::default().labels(&format!("{LABEL}={name}")).timeout(WATCH);
-    let events = watcher(objects, config).default_backoff().applied_objects();
+    let events = watcher(objects, config).applied_objects();
     let mut events = std::pin::pin!(events);
     while let Some(event) = events.next().await {
-        // The watcher retries after an error.
-        let Ok(object) = event else { continue };
+        // The watcher retries after an error. Its default backoff grows beyond `SEEN` while a cluster is off.
+        let Ok(object) = event else {
+            tokio::time::sleep(PACE).await;
+            continue;
+        };
         seen.lock().unwrap_or_else(PoisonError::into_inner).extend(number(&object.metadata));
     }
 }
