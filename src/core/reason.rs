@@ -561,9 +561,9 @@ codes! {
     /// An etcd runs, but has served no linearizable read for ten election timeouts, and neither its log nor its data advance.
     MemberStuck, Some(Rule::I28), "member {member} at site {site} runs, but serves no reads and makes no progress",
         "if quorate does not restart it within a minute, end its etcd process or delete its pod, which loses no data; then check its disk and etcd.log";
-    /// Only tiebreakers have voters, as after a recovery in which no other site has survived. They admit no application.
-    OnlyTiebreakers, Some(Rule::I23), "no voter serves applications: member {member} at site {site} is a tiebreaker, and no site without that role has a voter",
-        "list a site without a role in spec.clusters, and apply the spec at all sites; its member then joins";
+    /// No voter admits applications, as after a recovery from a tiebreaker alone; or none would after a change of roles.
+    OnlyTiebreakers, Some(Rule::I23), "with member {member} at site {site} as a tiebreaker, no live voter serves applications",
+        "bring back or add a voter at a site without a role; until it votes, apply a spec in which the named site has no role";
     /// Members have ended three times or more within an hour, without a plan.
     EtcdRestarts, None, "etcd has ended {have} times or more within an hour, last at site {site}: {place}",
         "remove that cause; after a kill by signal 9 give etcd more memory";

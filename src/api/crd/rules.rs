@@ -232,8 +232,8 @@ pub(super) fn spec() -> Value {
             "message": "the clusters' members add up to another number than the voters that spec.members asks for",
         },
         {
-            "rule": format!("{total} == 0 || {total} != size(self.clusters.filter(c, has(c.role)))"),
-            "message": "every voter is a tiebreaker, so none would serve applications (rule I23); give a voter to a cluster without a role",
+            "rule": format!("{total} == 0 || {total} >= 2 * size(self.clusters.filter(c, has(c.role)))"),
+            "message": "the tiebreakers alone are a majority, so the etcd could have a quorum and serve no application (rule I23); give more voters to clusters without a role",
         },
         {
             "rule": "!has(self.survive) || self.survive != 'Cluster' || size(self.clusters) > 2",

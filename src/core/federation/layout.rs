@@ -64,8 +64,8 @@ pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
             "no cluster that may vote has a member; give one of them members",
         )]);
     };
-    if slots.len() == spec.tiebreakers().len() {
-        let message = "every voter is a tiebreaker, so none would serve applications (rule I23); give a voter to a cluster without a role";
+    if spec.tiebreakers().len() * 2 > slots.len() {
+        let message = "the tiebreakers alone are a majority, so the etcd could have a quorum and serve no application (rule I23); give more voters to clusters without a role";
         return Err(vec![error("spec.clusters", message)]);
     }
     if spec.adopt_mode() == AdoptMode::Extend && slots.len() == 1 {
@@ -449,10 +449,10 @@ mod tests {
             let text = refusal(wrong);
             assert!(text.contains(field) && text.contains("I23"), "{text}");
         }
-        assert!(
-            refusal(json!({"clusters": [a], "allowSingleVoter": true}))
-                .contains("every voter is a tiebreaker")
-        );
+        let two = json!([a, {"name": "b", "role": "Tiebreaker"}, {"name": "c"}]);
+        for wrong in [json!({"clusters": [a], "allowSingleVoter": true}), json!({"clusters": two})] {
+            assert!(refusal(wrong).contains("the tiebreakers alone are a majority"));
+        }
     }
 
     #[test]

@@ -300,6 +300,9 @@ pub struct Pending {
     pub sites: Vec<SiteName>,
     /// The slots that it asks for, sorted. Plans for the operator include them; execution follows the effective spec.
     pub slots: Vec<Slot>,
+    /// Its tiebreakers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tiebreakers: Vec<SiteName>,
     /// Whether it allows a single voter.
     pub allow_single_voter: bool,
     /// Its sites whose members are all declared lost: they are not counted.

@@ -257,6 +257,9 @@ fn activate(view: &View, desired: &Desired, pending: &Pending) -> Decision {
     if let (None, Some(m)) = (&pending.adopts, view.members.iter().find(|m| m.external())) {
         return Decision::Refuse(Reason::new(Code::AdoptUnfinished).member(m.id).maybe_site(m.site()));
     }
+    if let Some(m) = last_to_serve(view, &pending.tiebreakers) {
+        return Decision::Refuse(Reason::new(Code::OnlyTiebreakers).member(m.id).maybe_site(m.site()));
+    }
     let holds = |site: &SiteName| view.reachable(site).is_some_and(|o| o.spec == Some(pending.digest));
     let voters = view.voters().count();
     let held = view.voters().filter(|m| m.site().is_some_and(holds)).count();
@@ -273,6 +276,14 @@ fn activate(view: &View, desired: &Desired, pending: &Pending) -> Decision {
     let kind = StepKind::ActivateSpec { generation, digest, timing };
     let operation = Operation { kind: OperationKind::Activate, source: None, new: None };
     judge(view, desired, kind, operation)
+}
+
+/// A voter that serves applications, if all of those would become tiebreakers. A former tiebreaker does not count: it
+/// admits applications only after its restart, which may have to wait (rule I23).
+fn last_to_serve<'a>(view: &'a View, tiebreakers: &[SiteName]) -> Option<&'a MemberView> {
+    let serving = || view.voters().filter(|m| m.liveness.alive() && !m.tiebreaker);
+    let closes = |m: &MemberView| !m.external() && m.site().is_some_and(|site| tiebreakers.contains(site));
+    serving().next().filter(|_| serving().all(closes))
 }
 
 /// A promoted voter whose data differ is removed immediately: it was empty or had data of another etcd (rule I9). If it

@@ -36,11 +36,10 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
     }
     probed(&mut view);
     desired.lost_members = spec.lost_members().collect();
-    desired.tiebreakers = spec.tiebreakers();
+
     desired.exception.clone_from(&spec.exception);
     (desired.options.version, desired.update) = (crate::node::options(spec, None).version, Update::of(spec));
     for member in &mut view.members {
-        member.tiebreaker = member.site().is_some_and(|site| desired.tiebreakers.contains(site));
         let listed = desired.lost_members.contains(&member.id);
         member.liveness = match member.liveness {
             Liveness::Unknown(_) if listed => Liveness::DeadDeclared,
@@ -61,7 +60,18 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
         let cluster = seeded.map(|seeded| seeded.cluster);
         let other_cluster = spec.adopt.as_ref().is_some_and(|adopt| Some(adopt.cluster_id) != cluster);
         let adopts = spec.adopts().cloned();
-        Pending { digest, sites, slots, allow_single_voter, lost_sites, timing, adopts, other_cluster }
+        let tiebreakers = spec.tiebreakers();
+        Pending {
+            digest,
+            sites,
+            slots,
+            tiebreakers,
+            allow_single_voter,
+            lost_sites,
+            timing,
+            adopts,
+            other_cluster,
+        }
     });
     (view, desired)
 }
@@ -225,6 +235,27 @@ mod tests {
     }
 
     const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
+
+    #[test]
+    fn a_role_moves_only_while_another_voter_goes_on_serving() {
+        let moved = |is_alive: bool| {
+            let story = Story::read(THREE);
+            let mut view = story.view();
+            view.members[2].tiebreaker = true;
+            if !is_alive {
+                view.members[1].liveness = Liveness::Unknown(Code::PeerUnreachable);
+            }
+            let mut spec = spec(&["east", "west", "north"]);
+            spec.clusters[0].role = Some(crate::federation::spec::Role::Tiebreaker);
+            let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &spec.layout().unwrap() };
+            let (view, desired) = drafted(&view, &story.desired(), draft);
+            plan::plan(&view, &desired)
+        };
+        assert_eq!(kinds(&moved(true).0), ["ActivateSpec"]);
+        let (steps, end) = moved(false);
+        assert_eq!(kinds(&steps), [""; 0]);
+        assert!(matches!(&end, Decision::Refuse(reason) if reason.code == Code::OnlyTiebreakers), "{end:?}");
+    }
 
     #[test]
     fn a_swap_is_foreseen_to_its_end_with_what_it_waits_for() {

@@ -329,7 +329,7 @@ impl Code {
             Self::EtcdRestarts => "it starts etcd again after each exit",
             Self::LinkUnreliable | Self::HostLimit | Self::BackupCostly => "everything goes on as before",
             Self::OnlyTiebreakers => {
-                "it keeps the data and the backups, and adds the members that the spec names"
+                "it keeps the roles of the effective spec, and activates no other roles that would leave applications without a voter"
             }
             Self::DuplicateAgent => "the later agent is refused, and starts no member",
             Self::MemberLost => "it removes the member once a new one can take its place",

@@ -87,6 +87,10 @@ pub(super) fn run(args: &Args) -> Outcome {
         output: _,
     } = args;
     export.as_deref().map_or(Ok(()), SitesFile::check_place)?;
+    if export.is_some() && args.public_address.unwrap_or(args.address).is_unspecified() {
+        return Err(Failure::message(Exit::Usage, "an unspecified address cannot be exported")
+            .hint("give --address or --public-address the address at which other sites reach this machine"));
+    }
     if config.exists() && export.is_some() {
         return finish(args, &existing(args)?, false);
     }

@@ -117,18 +117,30 @@ fn check(args: &Args, site: &SiteConfig, pki: &SitePki, file: &SitesFile) -> Res
     let (own, name) = (super::init::entry(site, pki)?, &site.site);
     let listed =
         file.sites.iter().find(|one| one.name == *name).filter(|_| file.removed.as_ref() != Some(name));
+    let usage = |problem: String| Failure::message(Exit::Usage, format!("{} {problem}", args.file.display()));
+    if file.trust_domain != site.trust_domain {
+        let (other, own) = (&file.trust_domain, &site.trust_domain);
+        return Err(usage(format!("has the trust domain {other}, and {name} has {own}")).hint(format!(
+            "use the file of this mesh; a new machine is initialized with --trust-domain {other}"
+        )));
+    }
+    if let Some(unknown) = args.replace.iter().find(|name| file.sites.iter().all(|one| one.name != **name)) {
+        return Err(
+            usage(format!("does not have the site {unknown}")).hint("--replace names a site of the file")
+        );
+    }
     let (problem, flag) = match (listed, &file.mesh) {
         (None, _) => (format!("does not have the site {name}"), ""),
         (Some(listed), _) if !own.continues(&listed.roots) => {
             (format!("has the roots of another installation of {name}"), " --replace")
         }
-        (_, Some(mesh)) if file.sites.len() > 1 && file.trust_domain == site.trust_domain => {
+        (_, Some(mesh)) if file.sites.len() > 1 => {
             return Ok(mesh.clone());
         }
         _ => ("is not the file of the clusters".to_owned(), ""),
     };
-    Err(Failure::message(Exit::Usage, format!("{} {problem}", args.file.display())).hint(format!(
-        "give the file of `quorate mesh init --export FILE` to `{ORIGIN}{flag}`, and join with the file which that writes"
+    Err(usage(problem).hint(format!(
+"give the file of `quorate mesh init --export FILE` to `{ORIGIN}{flag}`, and join with the file which that writes"
     )))
 }
 

@@ -83,6 +83,11 @@ impl SitesFile {
         if file.mesh.as_ref().is_some_and(|id| id.parse::<BootId>().is_err()) {
             return Err("the id of its mesh is no UUID".to_owned());
         }
+        if let Some(twice) =
+            file.sites.iter().find(|one| file.sites.iter().filter(|other| other.name == one.name).count() > 1)
+        {
+            return Err(format!("it has the site {} twice", twice.name));
+        }
         file.sites.iter().find_map(Entry::problem).map_or(Ok(file), Err)
     }
 
@@ -92,6 +97,7 @@ impl SitesFile {
             path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
         let is_other = path.exists() && !text::read(path).is_ok_and(|content| content.contains(FORMAT));
         let problem = match tempfile::tempfile_in(folder) {
+            _ if path == Path::new("-") => "is no file; the standard output has the report".to_owned(),
             _ if is_other => "exists, and is no file of a mesh".to_owned(),
             Err(error) => format!("cannot be written: {error}"),
             Ok(_) => return Ok(()),

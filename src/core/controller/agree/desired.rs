@@ -257,6 +257,7 @@ impl Controller {
         Some(Pending {
             digest: effective.digest,
             sites: effective.spec.sites().cloned().collect(),
+            tiebreakers: effective.spec.tiebreakers(),
             slots: layout.slots.clone(),
             allow_single_voter: layout.allow_single_voter,
             lost_sites: Vec::new(),

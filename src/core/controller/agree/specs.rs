@@ -77,7 +77,18 @@ impl Controller {
         let cluster = self.record.seeded.map(|seeded| seeded.cluster);
         let other_cluster = spec.adopt.as_ref().is_some_and(|adopt| Some(adopt.cluster_id) != cluster);
         let adopts = spec.adopts().cloned();
-        Some(Pending { digest, sites, slots, allow_single_voter, lost_sites, timing, adopts, other_cluster })
+        let tiebreakers = spec.tiebreakers();
+        Some(Pending {
+            digest,
+            sites,
+            slots,
+            tiebreakers,
+            allow_single_voter,
+            lost_sites,
+            timing,
+            adopts,
+            other_cluster,
+        })
     }
 
     /// Requests a spec that is needed and not here.

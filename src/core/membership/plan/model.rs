@@ -303,6 +303,10 @@ fn apply(model: &mut View, desired: &mut Desired, step: &Step) {
             desired.generation = *generation;
             if let Some(pending) = desired.pending.take() {
                 desired.slots = pending.slots;
+                for member in model.members.iter_mut().filter(|member| !member.external()) {
+                    member.tiebreaker = member.site().is_some_and(|site| pending.tiebreakers.contains(site));
+                }
+                desired.tiebreakers = pending.tiebreakers;
                 desired.allow_single_voter = pending.allow_single_voter;
             }
             desired.retimed = None;
