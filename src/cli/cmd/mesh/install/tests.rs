@@ -299,7 +299,9 @@ fn an_upgrade_does_not_wait_for_what_a_moved_cluster_cannot_hear() {
             [("west".to_owned(), (SiteReport { peers, ..SiteReport::default() }, vec![status]))].into(),
         )
     };
-    for (endpoint, age_ms, waits) in [("a:1", 60_000, true), ("b:1", 60_000, false), ("c:1", 0, true)] {
+    for (endpoint, age_ms, waits) in
+        [("west.test:8443", 60_000, true), ("b:1", 60_000, false), ("c:1", 0, true)]
+    {
         sites[1].endpoints = vec![endpoint.to_owned()];
         values::plan(&mut sites, &Request::default()).unwrap();
         values::note_moves(&mut sites, &Request::default());
