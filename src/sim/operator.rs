@@ -42,9 +42,12 @@ impl World {
             // A site that was removed on purpose stays so.
             let lasting = reason.filter(|reason| reason.code != Code::Retired).zip(since).filter(|_| !acted);
             let Some(((reason, since), status)) = lasting.zip(status) else { continue };
-            if let Some(remedy) =
-                status.remedies.iter().find(|remedy| self.follow(s, remedy, self.now - since))
-            {
+            // The field of this remedy does not say what its text does: the named site gets no role.
+            let follows = |remedy: &&Remedy| match &reason.site {
+                Some(site) if reason.code == Code::OnlyTiebreakers => self.drop_role(site),
+                _ => self.follow(s, remedy, self.now - since),
+            };
+            if let Some(remedy) = status.remedies.iter().find(follows) {
                 self.note(|| format!("OPERATOR reads {reason}, and follows {}", json!(remedy)), Some(s));
                 *self.truth.operations.entry(reason.code.name()).or_default() += 1;
                 self.count(Some(Rule::I21));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::controller::publish::events::Events;
 use quorate_core::federation::spec::{Role, Spec};
+use quorate_core::id::SiteName;
 use quorate_core::reason::Rule;
 
 use crate::agent::Agent;
@@ -49,6 +50,14 @@ impl World {
     pub(crate) fn rtt_us(&self, one: usize, other: usize) -> u32 {
         let is_far = one != other && self.scenario.tiebreaker.is_some_and(|far| far == one || far == other);
         self.setup.rtt_us + if is_far { FARTHER_US } else { 0 }
+    }
+
+    /// The operator applies the spec without the role of a site.
+    pub(crate) fn drop_role(&mut self, site: &SiteName) -> bool {
+        self.scenario.tiebreaker = None;
+        self.edit_spec(|spec| {
+            spec.clusters.iter_mut().filter(|one| one.name == *site).for_each(|one| one.role = None)
+        })
     }
 
     /// Whether a site has that role in the effective spec of another one.
