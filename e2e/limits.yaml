@@ -66,6 +66,7 @@
     - {figure: killed_gap_ms, at_most: 3000, what: longest time without a created object when the local member is killed}
     - {figure: leader_cluster_off_gap_ms, at_most: 5000, what: longest time without a created object when the cluster of the leader is switched off}
     - {figure: site_off_gap_ms, at_most: 5000, what: longest time without a created object when one of two clusters or their tiebreaker is switched off}
+    - {figure: switchover_gap_ms, at_most: 5000, what: longest time without a created object while all voters move to a standby and back}
     - {figure: slowest_heal_s, at_most: 15, what: time until the agent has created a deleted object again}
 
 - name: demo

@@ -622,9 +622,11 @@ spec:
                     role:
                       description: |-
                         A special purpose of a site. `Tiebreaker`: it has one voter, which stores all data, serves no application, and leads
-                        only while that keeps more sites writing. Absent: its voters serve applications.
+                        only while that keeps more sites writing. `Standby`: it has no voter, gets all changes within about a second, and
+                        can be promoted. Absent: its voters serve applications.
                       enum:
                       - Tiebreaker
+                      - Standby
                       nullable: true
                       type: string
                     zones:
@@ -648,11 +650,14 @@ spec:
                   type: object
                   x-kubernetes-validations:
                   - message: is not valid; see `quorate validate`
+                    messageExpression: "'the standby ' + self.name + ' has no voter until it is promoted; leave members out'"
+                    rule: "!has(self.role) || self.role != 'Standby' || !has(self.members) || self.members == 0"
+                  - message: is not valid; see `quorate validate`
                     messageExpression: "'the tiebreaker ' + self.name + ' has exactly one voter (rule I23); leave members out'"
-                    rule: "!has(self.role) || !has(self.members) || self.members == 1"
+                    rule: "!has(self.role) || self.role != 'Tiebreaker' || !has(self.members) || self.members == 1"
                   - message: is not valid; see `quorate validate`
                     messageExpression: "'the tiebreaker ' + self.name + ' cannot be preferred (rule I23); prefer another cluster'"
-                    rule: "!has(self.role) || !has(self.preferred) || !self.preferred"
+                    rule: "!has(self.role) || self.role != 'Tiebreaker' || !has(self.preferred) || !self.preferred"
                 maxItems: 32
                 type: array
                 x-kubernetes-list-map-keys:
@@ -1097,7 +1102,7 @@ spec:
                     maxLength: 256
                     type: string
                   rule:
-                    description: "The rule: I3, I13 or I17."
+                    description: "The rule: I3, I13, I17 or I25."
                     maxLength: 8
                     type: string
                 required:
@@ -1107,10 +1112,17 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - message: is not valid; see `quorate validate`
-                  messageExpression: self.rule + ' cannot be overridden, only I3, I13 and I17'
-                  rule: self.rule in ['I3', 'I13', 'I17']
+                  messageExpression: self.rule + ' cannot be overridden, only I3, I13, I17 and I25'
+                  rule: self.rule in ['I3', 'I13', 'I17', 'I25']
                 - message: operation and by must be given
                   rule: size(self.operation) > 0 && size(self.by) > 0
+              primary:
+                description: |-
+                  The cluster that was promoted last; `quorate promote` writes it. If that cluster has the role `Standby`, the roles
+                  are exchanged: it has all voters, and the cluster that had them is the standby.
+                maxLength: 63
+                nullable: true
+                type: string
               restore:
                 description: |-
                   Disaster recovery: restores the federation from the data of a surviving member or from the newest backup.
@@ -1142,6 +1154,14 @@ spec:
                     nullable: true
                     type: array
                     x-kubernetes-list-type: set
+                  minRevision:
+                    description: |-
+                      The newest backup is not restored if it ends before this revision. `quorate promote` sets it to the revision on
+                      which its statement of the loss rests.
+                    format: int64
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   mode:
                     description: |-
                       The source of the data. `Snapshot`: the newest backup. `Survivors`: the most recent data on the remaining disks,
@@ -1168,6 +1188,19 @@ spec:
                 required:
                 - confirm
                 - mode
+                type: object
+              standby:
+                description: Settings for the cluster with the role `Standby`.
+                nullable: true
+                properties:
+                  maxLossSeconds:
+                    description: |-
+                      The condition `StandbyReady` is false while a promotion could lose the writes of more seconds than this. At
+                      least 3. Absent: 5.
+                    format: int32
+                    minimum: 3.0
+                    nullable: true
+                    type: integer
                 type: object
               survive:
                 description: |-
@@ -1221,23 +1254,25 @@ spec:
               message: must name at least one cluster
               rule: size(self.clusters) > 0
             - message: must have at least one voter
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) > 0"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) > 0"
             - message: >-
                 an even number of voters survives no more losses than one voter less, and stops
                 sooner; use an odd number
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) % 2 == 1 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) == 0"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) % 2 == 1 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) == 0"
             - message: the number is more than the 7 voters that etcd serves well
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) <= 7 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) % 2 == 0"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) <= 7 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) % 2 == 0"
             - message: "one voter survives nothing; set spec.allowSingleVoter: true if that is wanted"
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) != 1 || (has(self.allowSingleVoter) && self.allowSingleVoter)"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) != 1 || (has(self.allowSingleVoter) && self.allowSingleVoter)"
             - message: >-
                 the clusters' members add up to another number than the voters that
                 spec.members asks for
-              rule: "!(self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) || (!self.clusters.exists(c, !has(c.members) && !has(c.role)) && self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() != (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum())))"
+              rule: "!(self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) || (!self.clusters.exists(c, !has(c.members) && !has(c.role)) && self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() != (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum())))"
             - message: >-
                 the tiebreakers alone are a majority, so the etcd could have a quorum and serve
                 no application (rule I23); give more voters to clusters without a role
-              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) == 0 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()) >= 2 * size(self.clusters.filter(c, has(c.role)))"
+              rule: "(has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) == 0 || (has(self.members) ? self.members : self.clusters.exists(c, !has(c.members) && !has(c.role)) ? (self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() > (size(self.clusters) >= 5 ? 5 : 3) ? self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum() : (size(self.clusters) >= 5 ? 5 : 3)) : self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()) >= 2 * size(self.clusters.filter(c, has(c.role) && c.role != 'Standby'))"
+            - message: only one cluster can be the standby
+              rule: size(self.clusters.filter(c, has(c.role) && c.role == 'Standby')) <= 1
             - message: "fewer than three clusters cannot survive the loss of either: a majority of the voters sits in one of them; add a third cluster with one voter"
               rule: "!has(self.survive) || self.survive != 'Cluster' || size(self.clusters) > 2"
             - message: is not valid; see `quorate validate`
@@ -1953,6 +1988,54 @@ spec:
                   type: object
                 type: array
                 x-kubernetes-list-type: atomic
+              standby:
+                description: The standby, and what its promotion would lose. Absent without a standby.
+                nullable: true
+                properties:
+                  forkRevision:
+                    description: "After a promotion at another cluster: the last revision of the local etcd that the new one has."
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  lateWrites:
+                    description: The folder with the later writes, once they are saved.
+                    nullable: true
+                    type: string
+                  lossSeconds:
+                    description: |-
+                      A promotion would lose the writes of at most so many seconds. In a Kubernetes object it is rounded up to a power
+                      of two. Absent: it is unknown.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  revision:
+                    description: >-
+                      The last revision that it has. Only the command line and the API of its own
+                      agent show it.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  site:
+                    description: The cluster that is the standby now.
+                    type: string
+                  syncedAtMs:
+                    description: |-
+                      The standby has every write that was acknowledged before this time, in milliseconds since 1970. Only the command
+                      line and the API of the agent show it.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  usersLossSeconds:
+                    description: The same for changes of users and roles, which only full snapshots contain.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
               summary:
                 description: What the printer columns show.
                 nullable: true

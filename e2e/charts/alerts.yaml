@@ -114,6 +114,20 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 0m}
       - {expr: *firing, eval_time: 1m, exp_samples: [{labels: '{alertname="QuorateEpochConflict"}', value: 1}]}
+  - name: QuorateOldSiteUnconfirmed fires
+    input_series:
+      - *agent
+      - {series: 'quorate_unresolved{reason="OldSiteUnconfirmed"}', values: _ _ 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m}
+      - {expr: *firing, eval_time: 20m, exp_samples: [{labels: '{alertname="QuorateOldSiteUnconfirmed"}', value: 1}]}
+  - name: QuorateStandbyNotReady fires
+    input_series:
+      - *agent
+      - {series: 'quorate_standby_ready', values: 1 0x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="QuorateStandbyNotReady"}', value: 1}]}
   - name: QuorateDivergentData fires
     input_series:
       - *agent

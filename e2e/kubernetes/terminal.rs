@@ -97,8 +97,8 @@ impl<'a> Terminal<'a> {
         if command.contains("quorate doctor") {
             return until(command, HEALTHY, async || self.run(command).await.map(Some)).await;
         }
-        let has = |words: [&str; 2]| words.iter().any(|word| command.contains(word));
-        if has(["quorate apply", "quorate recover"]) && !has(["--dry-run", "--yes"]) {
+        let has = |words: &[&str]| words.iter().any(|word| command.contains(word));
+        if has(&["quorate apply", "quorate recover", "quorate promote"]) && !has(&["--dry-run", "--yes"]) {
             // It asks for confirmation, and only on a terminal.
             self.write("asks.sh", &own(command))?;
             return self.run("echo y | script -qec 'bash asks.sh' /dev/null > asked || { cat asked >&2; false; }; cat asked").await;

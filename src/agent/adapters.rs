@@ -90,6 +90,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn supplies_data(&self) -> impl Future<Output = Option<Revision>> + Send {
         async { None }
     }
+    /// Free bytes for new members; none where each gets a volume of its own.
+    fn room(&self) -> Option<u64> {
+        None
+    }
     /// The subfolder of a slot's folder with its certificates.
     fn certificates(&self) -> &'static str {
         "pki"

@@ -10,6 +10,7 @@ pub(crate) mod maintain;
 pub mod pack;
 pub(crate) mod repository;
 pub mod standby;
+pub(crate) mod tail;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use quorate_backup::encryption::Identities;
 use quorate_backup::incoming::{Incoming, key};
 use quorate_backup::room::reserve;
 use quorate_backup::store::Store;
-use quorate_core::backup::{BackupJob, BackupState, Copies, Depth, Sets, Wanted};
+use quorate_core::backup::{BackupJob, BackupState, Copies, Depth, Sets, StandbyFacts, Wanted};
 use quorate_core::federation::spec::LocalCopies;
 use quorate_core::id::{Epoch, FederationKey, FileId, Revision, SiteName, Uid};
 use quorate_core::reason::Reason;
@@ -68,6 +69,12 @@ pub(crate) struct Inner {
     evictions: Mutex<Vec<String>>,
     /// The private keys, as they were read last.
     pub(crate) identities: Mutex<Identities>,
+    /// Tells [`Inner::clock`] from that of another start.
+    boot: u64,
+    /// Held while etcd is watched for changes, so that the tail adds no second watch.
+    pub(crate) watching: tokio::sync::Mutex<()>,
+    /// Held while the files of the tail are changed.
+    tail: tokio::sync::Mutex<()>,
 }
 
 /// `<state>/backups`. Not in the folder of the members, which is on etcd's disk.
@@ -114,6 +121,9 @@ impl LocalBackups {
             read_for: AtomicU64::new(0),
             evictions: Mutex::default(),
             identities: Mutex::default(),
+            boot: uuid::Uuid::from_u128(crate::ids::uuid()).as_u64_pair().1,
+            watching: tokio::sync::Mutex::default(),
+            tail: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -188,6 +198,21 @@ impl LocalBackups {
     pub fn facts(&self) -> (Option<u64>, Option<u64>, bool) {
         let now_ms = self.0.clock.now_ms();
         self.edit_unpublished(|local| (local.age_s(now_ms), local.listed_ago_ms(now_ms), local.labelled))
+    }
+
+    /// What is known of the tail and of promotions, in a federation with a standby.
+    pub fn standby_facts(&self) -> Option<StandbyFacts> {
+        let standby = self.0.job.borrow().assignment.duties.as_ref()?.standby.clone();
+        // In this order the time up to which the standby has everything comes out too early, if anything.
+        let (unix_ms, now_ms) = (Clock::unix_millis(), self.0.clock.now_ms());
+        Some(StandbyFacts {
+            unix_ms,
+            ..self.edit_unpublished(|local| local.standby_facts(standby.as_ref(), now_ms))
+        })
+    }
+
+    pub(crate) fn is_standby(&self) -> bool {
+        self.0.job.borrow().assignment.standby() == Some(&self.0.site)
     }
 
     /// The messages about backups of deleted federations that were removed to make room, since the last call.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -15,6 +16,7 @@ use quorate_core::condition::{Condition, ConditionStatus, ConditionType, MemberS
 use quorate_core::convergence;
 use quorate_core::id::FederationKey;
 use quorate_core::reason::Code;
+use quorate_link::clock::Clock;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Kind {
@@ -130,6 +132,9 @@ pub struct Metrics {
     degraded: Family<Warning, Gauge>,
     unresolved: Family<Warning, Gauge>,
     leader_changes: Family<Named, Counter>,
+    /// Only a federation with a standby has these two.
+    standby_ready: Family<Named, Gauge>,
+    standby_loss: Family<Named, Gauge<f64, AtomicU64>>,
     /// The series of `unresolved`.
     reasons: Mutex<HashMap<Named, Vec<Code>>>,
     /// The leader that was seen last.
@@ -176,6 +181,14 @@ impl Default for Metrics {
         );
         let leader_changes =
             add!("leader_changes", "Changes of the raft leader, as seen here", Family::default());
+        let standby_ready = add!(
+            "standby_ready",
+            "Whether a promotion would work (condition StandbyReady)",
+            Family::default()
+        );
+        let standby_loss = Family::default();
+        let help = "Age of the oldest write that a promotion of the standby could lose";
+        registry.register_with_unit("standby_loss", help, Unit::Seconds, standby_loss.clone());
         let restarts = add!("supervisor_restarts", "Restarts of supervisors", Counter::default());
         let seconds = || exponential_buckets(0.000_1, 4.0, 9);
         let loop_seconds = Histogram::new(seconds());
@@ -213,6 +226,8 @@ impl Default for Metrics {
             degraded,
             unresolved,
             leader_changes,
+            standby_ready,
+            standby_loss,
             reasons: Mutex::default(),
             leaders: Mutex::default(),
             peer_age,
@@ -282,6 +297,7 @@ impl Metrics {
                 .set(active.into());
         }
         self.note_unresolved(&named, convergence::unresolved(status).collect());
+        self.note_standby(&named, status);
         self.warn(&named, |reason| status.warnings.iter().any(|warning| warning.reason == reason));
         let changed = status.leader.as_ref().is_some_and(|now| {
             self.leaders.lock().insert(named.clone(), now.clone()).is_some_and(|before| before != *now)
@@ -301,7 +317,27 @@ impl Metrics {
         self.warn(&named, |_| false);
         self.note_unresolved(&named, Vec::new());
         self.leader_changes.remove(&named);
+        self.note_standby(&named, &Status::default());
         self.leaders.lock().remove(&named);
+    }
+
+    fn note_standby(&self, named: &Named, status: &Status) {
+        match status.conditions.iter().find(|found| found.kind == ConditionType::StandbyReady) {
+            Some(found) => {
+                _ = self
+                    .standby_ready
+                    .get_or_create(named)
+                    .set((found.status == ConditionStatus::True).into());
+            }
+            None => _ = self.standby_ready.remove(named),
+        }
+        match status.standby.as_ref().and_then(|standby| standby.synced_at_ms) {
+            Some(at_ms) => {
+                let loss = Duration::from_millis(Clock::unix_millis().saturating_sub(at_ms));
+                self.standby_loss.get_or_create(named).set(loss.as_secs_f64());
+            }
+            None => _ = self.standby_loss.remove(named),
+        }
     }
 
     fn note_unresolved(&self, named: &Named, now: Vec<Code>) {
@@ -405,6 +441,7 @@ fn every_condition_that_needs_a_person_has_an_alert() {
         T::PeersReachable => Some("quorate_peer_age_seconds >"),
         T::AllMembersUpdated | T::TrustReady => Some("quorate_restarts_due > 0"),
         T::BackupReady => Some("quorate_backup_ready == 0"),
+        T::StandbyReady => Some("quorate_standby_ready == 0"),
         T::Degraded => Some("quorate_degraded == 1"),
         T::EpochConflict => Some(r#"quorate_unresolved{reason="EpochConflict"}"#),
         T::DivergentData => Some(r#"quorate_unresolved{reason="DivergentData"}"#),
@@ -414,7 +451,7 @@ fn every_condition_that_needs_a_person_has_an_alert() {
     };
     let (rules, metrics) = (include_str!("../../charts/quorate/files/alerts.yaml"), Metrics::default());
     let kinds = "Ready Quorate SpecAgreed PeersReachable TrustReady AllMembersReady AllMembersUpdated BackupReady QuorumAtRisk \
-        DataLost Frozen DivergentData EpochConflict Restoring Stalled Degraded";
+        DataLost Frozen DivergentData EpochConflict Restoring StandbyReady Stalled Degraded";
     let kinds = kinds.split(' ').map(|name| serde_json::from_value::<T>(name.into()).unwrap());
     assert_eq!(kinds.filter(|kind| !rules.contains(rule(*kind).unwrap())).collect::<Vec<_>>(), []);
     let conflict = Condition::new(T::EpochConflict, ConditionStatus::True, "", String::new());

@@ -42,6 +42,8 @@ pub mod format {
     pub const COPIES: &str = "quorate.copies/1";
     /// The manifest entry of a backup file that is copied; the answer is its SHA-256.
     pub const COPY: &str = "quorate.copy/1";
+    /// A beat for a standby, with the manifest entry of its piece; the answer is a receipt.
+    pub const TAIL: &str = "quorate.tail/1";
     /// The CA roots of a site, and the demand of its rotation.
     pub const ROTATION: &str = "quorate.rotation/1";
     /// The reasons why that demand does not hold yet.

@@ -316,31 +316,43 @@ pub struct FileInfo {
 /// Reads the metadata of a backup file in a store; only a few parts of the file are read.
 pub async fn found(store: &Store, key: String, size: u64, identities: Identities) -> Result<FileInfo, Error> {
     let bytes = remote::open(store, &key, size).await?;
-    let found = work(move || {
-        let segment = Segment::<Bytes>::open(identities.open(bytes)?)?;
-        let (header, footer) = (*segment.header(), *segment.footer());
-        let (revision, compacted) = if header.kind == Content::Full {
-            let (revision, compaction) = segment.revision()?;
-            (revision, compaction.revision())
-        } else {
-            (footer.last, footer.compact_revision)
-        };
-        let asked = segment.sidecar()?.map(|sidecar| sidecar.auth_revision);
-        let (auth_enabled, stored) = if header.kind == Content::Full { segment.auth()? } else { (false, 0) };
-        let auth = if stored > 0 { stored } else { asked.unwrap_or(0) };
-        Ok(FileInfo {
-            header,
-            footer,
-            size,
-            revision,
-            compacted,
-            auth,
-            auth_enabled,
-            sidecar: asked.is_some(),
-            recipients: Vec::new(),
-        })
-    });
+    let found = work(move || info(identities.open(bytes)?, size));
     found.await.map_err(|source| Error::File { name: key, source })
+}
+
+/// Writes a full snapshot of a database file that ends with its checksum.
+pub fn of_database(
+    identity: &Identity,
+    file: &std::fs::File,
+    out: impl Write,
+) -> Result<(), quorate_snapshot::Error> {
+    FullWriter::new(out, &identity.header(Content::Full, 0, 0))?.database(file).map(drop)
+}
+
+/// The same for a file of this size that is not encrypted, or is opened already.
+pub(crate) fn info(bytes: Bytes, size: u64) -> Result<FileInfo, quorate_snapshot::Error> {
+    let segment = Segment::<Bytes>::open(bytes)?;
+    let (header, footer) = (*segment.header(), *segment.footer());
+    let (revision, compacted) = if header.kind == Content::Full {
+        let (revision, compaction) = segment.revision()?;
+        (revision, compaction.revision())
+    } else {
+        (footer.last, footer.compact_revision)
+    };
+    let asked = segment.sidecar()?.map(|sidecar| sidecar.auth_revision);
+    let (auth_enabled, stored) = if header.kind == Content::Full { segment.auth()? } else { (false, 0) };
+    let auth = if stored > 0 { stored } else { asked.unwrap_or(0) };
+    Ok(FileInfo {
+        header,
+        footer,
+        size,
+        revision,
+        compacted,
+        auth,
+        auth_enabled,
+        sidecar: asked.is_some(),
+        recipients: Vec::new(),
+    })
 }
 
 impl FileInfo {

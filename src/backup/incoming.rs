@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 use crate::Error;
 use crate::encryption::{Encrypting, Identities};
-use crate::full::{FileInfo, found};
+use crate::full::{FileInfo, found, info};
 use crate::journal::folder;
 use crate::store::{Store, Upload};
 
@@ -107,4 +107,24 @@ impl io::Write for Blocking {
 /// The key of a backup file in the folder of its federation.
 pub fn key(id: &str) -> String {
     format!("data/{id}.qseg")
+}
+
+/// Describes a small backup file in memory, and encrypts it if there are recipients. Returns its SHA-256 too.
+pub fn sealed(bytes: Vec<u8>, recipients: &[String]) -> Result<(FileInfo, [u8; 32], Vec<u8>), Error> {
+    let name = || "the newest changes".to_owned();
+    let plain = std::sync::Arc::new(bytes);
+    let found = info(plain.clone(), 0).map_err(|source| Error::File { name: name(), source })?;
+    let encrypted = || {
+        let mut encrypting = Encrypting::new(recipients)?;
+        let first = encrypting.add(&plain)?;
+        Ok([first, encrypting.finish()?.0].concat())
+    };
+    let bytes = if recipients.is_empty() {
+        std::sync::Arc::unwrap_or_clone(plain)
+    } else {
+        encrypted().map_err(|source| Error::Io { name: name(), source })?
+    };
+    let mut hash = Sha256::default();
+    hash.update(&bytes);
+    Ok((FileInfo { size: bytes.len() as u64, recipients: recipients.to_vec(), ..found }, hash.sum(), bytes))
 }

@@ -7,7 +7,7 @@ use std::process::{ExitCode, Output, Stdio};
 
 use hyper::body::Bytes;
 use quorate_core::federation::spec::RestoreSpec;
-use quorate_core::id::FederationKey;
+use quorate_core::id::{FederationKey, SiteName};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -133,6 +133,32 @@ impl Pod {
             }
             None => ("--type=merge", json!({"spec": {"restore": null}})),
         };
+        self.patch(key, (kind, patch), dry_run).await
+    }
+
+    /// Replaces or removes `spec.primary` and `spec.restore` in one request.
+    pub(crate) async fn promote(
+        &self,
+        key: &FederationKey,
+        primary: Option<&SiteName>,
+        restore: Option<&RestoreSpec>,
+        dry_run: bool,
+    ) -> Result<(), Failure> {
+        let mut patch = Vec::new();
+        for (path, value) in [("/spec/primary", json!(primary)), ("/spec/restore", json!(restore))] {
+            // Only a field that exists can be removed.
+            patch.push(json!({"op": "add", "path": path, "value": if value.is_null() { json!("") } else { value.clone() }}));
+            patch.extend(value.is_null().then(|| json!({"op": "remove", "path": path})));
+        }
+        self.patch(key, ("--type=json", json!(patch)), dry_run).await
+    }
+
+    async fn patch(
+        &self,
+        key: &FederationKey,
+        (kind, patch): (&str, serde_json::Value),
+        dry_run: bool,
+    ) -> Result<(), Failure> {
         let (object, patch) = (format!("federatedetcds.quorate.dev/{}", key.name), patch.to_string());
         let dry_run = if dry_run { "--dry-run=server" } else { "--dry-run=none" };
         let args = [

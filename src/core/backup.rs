@@ -15,6 +15,7 @@ mod sets;
 pub mod staging;
 mod state;
 pub mod status;
+pub mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -22,11 +23,11 @@ pub use crate::federation::copies::{
     Copies, Earlier, MissingKey, Needs, Staged, StagedData, Survey, Wanted, Work,
 };
 pub use crate::federation::status::Moving;
-pub use job::{Assignment, BackupJob, Leader, Role, Run, SITES, needs_standbys};
+pub use job::{Assignment, BackupJob, Duties, Leader, Role, Run, SITES, needs_standbys};
 pub use saver::{Now, Outcome, Plan, Reading, Round};
 pub use schedule::Schedule;
 pub use sets::{Auth, Depth, File, FileState, Listed, Set, Sets, fingerprint};
-pub use state::BackupState;
+pub use state::{BackupState, StandbyFacts};
 pub use status::{
     ON_ITS_WAY, age_s, fulfilled, holders, moving, newest, next_request, reachable, ready, reports,
     restorable, restores, status, wanted,

@@ -15,8 +15,8 @@ use crate::federation::spec::Spec;
 use crate::id::{Digest, Epoch, Generation, PeerUrl, SiteName, Slot, Uid};
 use crate::intent::record::{Activated, Record};
 use crate::reason::{Code, Reason};
-use crate::recovery;
 use crate::timing::{Timing, Worst, is_auto};
+use crate::{recovery, standby};
 
 /// The next step of an agent in the bootstrap of a federation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,6 +116,9 @@ pub const MEASURING_MS: u64 = 10_000;
 pub fn next(s: Situation<'_>) -> BallotMove {
     if let Some(restore) = recovery::wanted(s.record, s.spec) {
         return recovery::next(s, restore).unwrap_or_else(BallotMove::Wait);
+    }
+    if let Some(joining) = standby::promotion::rejoin(s.record, s.digest, s.observations) {
+        return if recovery::fenced(s.record) { BallotMove::Join(joining) } else { BallotMove::Fence };
     }
     if s.record.seeded.is_some_and(|seeded| seeded.epoch == s.record.epoch) {
         return BallotMove::Done;
@@ -301,7 +304,9 @@ fn fresh(s: Situation<'_>, sites: &[SiteName]) -> BallotMove {
 
 /// The distances between the sites that will vote, as far as they were measured.
 pub fn distance(s: Situation<'_>) -> Worst {
-    distance::worst(&s.voting_sites(), |site| s.observation(site))
+    let (mut sites, timed) = (s.voting_sites(), s.spec.timed_sites());
+    sites.retain(|site| timed.contains(site) || !s.spec.has_site(site));
+    distance::worst(&sites, |site| s.observation(site))
 }
 
 /// Makes the ballot that the coordinator persists together with its own vote, with timers for the measured distance.
@@ -399,6 +404,7 @@ pub fn vote(record: &Record, ballot: &Arc<Ballot>, voter: Voter<'_>) -> Result<R
     }
     let mut next = risen(record, ballot.uid, ballot.epoch);
     next.vote = Some(Arc::clone(ballot));
+    next.promoted = standby::promotion::voted(record, ballot, voter.site);
     next.seeds.insert(ballot.seed.site.clone());
     Ok(next)
 }
@@ -417,6 +423,8 @@ fn risen(record: &Record, uid: Uid, epoch: Epoch) -> Record {
         deleted: false,
         hibernated: None,
         voters: None,
+        superseded: None,
+        lapsed: None,
         // After a restore that has not started, the spec is what the operator has corrected.
         served: record.served.clone().filter(|_| record.seeded.is_some()),
         ..record.clone()

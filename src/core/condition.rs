@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::federation::change::Change::AddLearner;
 use crate::federation::member::{IncarnationState, Process};
 use crate::federation::observed::LocalMember;
+use crate::federation::standby::StandbyStatus;
 pub use crate::federation::status::{
     ArithmeticStatus, BackupStatus, HibernatedStatus, LeadershipStatus, MaintenanceStatus, MemberStatus,
     PlanLine, RestorePhase, RestoreStatus, SiteStatus, TimingStatus, Warning, WorkStatus,
@@ -44,6 +45,8 @@ pub enum ConditionType {
     SlowFailover,
     /// Only while `status.restore` is set.
     Restoring,
+    /// Only in a federation with a standby.
+    StandbyReady,
     /// This one and the next two are only in objects of Kubernetes ([`crate::convergence`], [`crate::warning`]).
     Reconciling,
     Stalled,
@@ -61,6 +64,7 @@ impl ConditionType {
             | Self::TrustReady
             | Self::AllMembersReady
             | Self::AllMembersUpdated
+            | Self::StandbyReady
             | Self::BackupReady => ConditionStatus::True,
             Self::Progressing
             | Self::QuorumAtRisk
@@ -193,6 +197,9 @@ pub struct Status {
     /// The recovery or rollback that is requested or under way, or whose lines are still in the spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Box<RestoreStatus>>,
+    /// The standby, and what its promotion would lose. Absent without a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Box<StandbyStatus>>,
     /// etcd's active alarms: `NOSPACE`, `CORRUPT`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]

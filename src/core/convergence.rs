@@ -161,10 +161,10 @@ fn unfinished(Published { status, view, desired, .. }: &Published, spec: &Spec) 
 
 /// The conditions and the reason of a status that call for a person, if they last.
 pub fn unresolved(status: &Status) -> impl Iterator<Item = Code> {
-    let conditions = [
-        (ConditionType::EpochConflict, Code::EpochConflict),
-        (ConditionType::DivergentData, Code::DivergentData),
-    ];
+    let conflict = status.conditions.iter().find(|found| found.kind == ConditionType::EpochConflict);
+    let conflict = conflict.and_then(|found| Code::find(&found.reason)).unwrap_or(Code::EpochConflict);
+    let conditions =
+        [(ConditionType::EpochConflict, conflict), (ConditionType::DivergentData, Code::DivergentData)];
     let reason = status.reason.as_ref().map(|reason| reason.code).filter(|code| can_stall(*code));
     conditions.into_iter().filter(|(kind, _)| status.holds(*kind)).map(|(_, code)| code).chain(reason)
 }
@@ -195,6 +195,10 @@ const fn needs_operator(code: Code) -> bool {
                 | Code::RestoreInterrupted
                 | Code::SurvivorLeftOut
                 | Code::StillQuorate
+                | Code::OldSiteWrites
+                | Code::PromotionLapsed
+                | Code::Superseded
+                | Code::PromotionDropped
                 | Code::EpochConflict
                 | Code::QuotaTooLarge
                 | Code::QuotaTooSmall

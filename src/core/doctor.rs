@@ -412,7 +412,7 @@ fn conditions(status: &Status) -> Vec<Finding> {
                 (if *kind == T::Quorate { ConditionStatus::False } else { ConditionStatus::True }, Severity::Error)
             }
             T::QuorumAtRisk | T::Frozen | T::SlowFailover => (ConditionStatus::True, Severity::Warning),
-            T::AllMembersReady | T::TrustReady => (ConditionStatus::False, Severity::Warning),
+            T::AllMembersReady | T::TrustReady | T::StandbyReady => (ConditionStatus::False, Severity::Warning),
             // A new federation has no backup for a minute.
             T::BackupReady if reason == Code::BackupDiverged.name() => (ConditionStatus::False, Severity::Error),
             T::BackupReady if matches!(reason.as_str(), "BackupFailed" | "BackupTooOld" | "BackupDamaged" | "BackupUnverified" | "BackupKeyMissing") => {

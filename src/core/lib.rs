@@ -8,6 +8,7 @@
 //! | [`restart`] | which voter is restarted next, and when: upgrades, defragmentation, evictions |
 //! | [`ballot`], [`intent`], [`executor`] | how agents agree on a bootstrap and on each change |
 //! | [`recovery`], [`adopt`] | how a lost etcd cluster is restored, and an external one adopted |
+//! | [`standby`] | whether a standby could take over, and what the old sites do after it has |
 //! | [`identity`], [`node`], [`joiner`] | whether etcd may start on a data directory, and what a site does for its members |
 //! | [`backup`] | when a backup is due, and what the existing ones prove |
 //! | [`rotation`], [`trust`], [`isolation`], [`users`] | which CA roots and users an etcd accepts |
@@ -45,6 +46,7 @@ pub mod restart;
 pub mod returned;
 pub mod rotation;
 pub mod served;
+pub mod standby;
 pub mod timing;
 pub mod trust;
 pub mod users;

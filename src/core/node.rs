@@ -35,6 +35,8 @@ pub enum LocalAction {
     Seeded(IncarnationId, Seeded),
     /// Stop etcd and move the data directory to the archive; the reason is the first part of the folder's name.
     Archive(IncarnationId, &'static str),
+    /// Stop etcd permanently, and leave its data directory where it is.
+    Fence(Slot, IncarnationId),
     /// Persist that nothing is left of an incarnation that has ended.
     Archived(IncarnationId),
     /// Stop the supervisor of a slot that is not needed and holds nothing, or whose federation is deleted.
@@ -60,6 +62,8 @@ pub struct Local<'a> {
     pub settled: Option<Digest>,
     /// All votes are there: the seed may start.
     pub may_seed: bool,
+    /// The directories of ended incarnations are not archived yet (rule I26).
+    pub keeps_directories: bool,
     /// Slots whose supervisors have to report the data in their archives, for a recovery.
     pub surviving: &'a [Slot],
     /// Reports of the running supervisors, by slot.
@@ -150,6 +154,10 @@ fn observe(l: Local<'_>, i: &Incarnation) -> Option<LocalAction> {
     let report = l.reports.iter().find(|r| r.slot == i.slot);
     let here = report.and_then(|r| r.incarnation.as_ref()).is_some_and(|there| there.id == i.id);
     match i.state {
+        IncarnationState::Removed if here && l.keeps_directories => {
+            let may_run = report.is_some_and(|r| r.process != Process::Fenced);
+            may_run.then(|| LocalAction::Fence(i.slot.clone(), i.id))
+        }
         IncarnationState::Removed if here => Some(LocalAction::Archive(i.id, "removed")),
         IncarnationState::Lost if l.returned.contains(&i.id) && may_return(l, i) => {
             Some(LocalAction::Revive(i.id))
@@ -543,6 +551,7 @@ mod tests {
             list: l,
             settled: l.map(|(l, _)| l.digest()),
             may_seed: false,
+            keeps_directories: false,
             surviving: &[],
             reports,
             returned: &[],
@@ -573,6 +582,7 @@ mod tests {
             list: Some((&l, Term(5))),
             settled: None,
             may_seed: false,
+            keeps_directories: false,
             surviving: &[],
             reports: &reports,
             returned: &[],

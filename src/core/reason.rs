@@ -564,6 +564,27 @@ codes! {
     /// No voter admits applications, as after a recovery from a tiebreaker alone; or none would after a change of roles.
     OnlyTiebreakers, Some(Rule::I23), "with member {member} at site {site} as a tiebreaker, no live voter serves applications",
         "bring back or add a voter at a site without a role; until it votes, apply a spec in which the named site has no role";
+    /// A promotion of the standby could lose the writes of more seconds than `spec.standby.maxLossSeconds` permits.
+    StandbyBehind, Some(Rule::I24), "the standby {site} may lack the writes of more than {need} s: {place}",
+        "repair the link to the standby, or what the message names; after a new start, wait for the first backup";
+    /// The standby has the data, but a promotion has not been shown to work.
+    StandbyUnfit, Some(Rule::I30), "the standby {site} could not take over: {place}",
+        "repair what the message names at that site; after a new start, wait for the first backup";
+    /// The etcd that seems lost still works: its members answer, or the store has recent backups that the standby lacks.
+    OldSiteWrites, Some(Rule::I25), "the standby {site} is not promoted, because the old etcd still works: {place}",
+        "repair the link or the agent of the old site, and promote without --lost-site; or switch that site off, wait for two backup intervals, and promote again";
+    /// What a person has confirmed for a promotion no longer holds: the old etcd has worked since, or the standby has lost data.
+    PromotionLapsed, Some(Rule::I25), "the promotion of {site} has lapsed: {place}",
+        "run `quorate promote` again, which shows the present loss; to keep the old site, name that one with --to";
+    /// A standby was promoted, and a site that was declared lost has not confirmed that its members are stopped.
+    OldSiteUnconfirmed, Some(Rule::I25), "site {site} may still accept writes for the etcd before the promotion",
+        "repair the link or start the agent of that site, and it stops by itself; if it is destroyed, set spec.override to rule I25 with the operation Destroyed/SITE";
+    /// The standby was promoted without this site. The local members never run again.
+    Superseded, Some(Rule::I26), "the standby {site} was promoted, with epoch {have}; {place}",
+        "make this site the standby with `quorate promote --to SITE`, which names the promoted site";
+    /// A spec without `primary` would move the voters back from the promoted site, as when a GitOps tool puts its file back.
+    PromotionDropped, Some(Rule::I25), "site {site} was promoted, and the spec no longer has spec.primary",
+        "add spec.primary with that site to the file; to move the voters back, run `quorate promote`";
     /// Members have ended three times or more within an hour, without a plan.
     EtcdRestarts, None, "etcd has ended {have} times or more within an hour, last at site {site}: {place}",
         "remove that cause; after a kill by signal 9 give etcd more memory";

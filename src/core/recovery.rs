@@ -233,7 +233,13 @@ fn snapshot(s: Situation<'_>) -> Result<(Slot, Source), Reason> {
     });
     // Of several equal ones the first is used.
     let newest = held.reduce(|best, next| if next.0 > best.0 { next } else { best });
+    let promised = s.spec.restore.as_ref().and_then(|restore| restore.min_revision).unwrap_or(0);
     match newest.ok_or(Code::BackupMissing)? {
+        ((_, last, _), slot, ..) if last.0.cast_unsigned() < promised => {
+            Err(Reason::new(Code::PromotionLapsed)
+                .site(&slot.site)
+                .detail(format!("its data end at revision {last}, and revision {promised} was confirmed")))
+        }
         ((epoch, last, _), ..) if staging::needed(s.spec) => staged((epoch, last)),
         (_, slot, _, Some(key)) if key.newest => {
             Err(Reason::new(Code::BackupKeyMissing).site(&slot.site).detail(key.text.clone()))

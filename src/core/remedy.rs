@@ -405,6 +405,18 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::StoreForbidden | C::BackupCostly => vec![correct("spec.backup")],
         C::RootsUnconstrained => vec![case.at_site(Remedy::command("quorate certs isolate"))],
         C::SpecRejected => vec![correct("spec")],
+        C::StandbyBehind => vec![case.repair(Fault::Network), case.repair(Fault::Backup), wait],
+        C::StandbyUnfit => vec![case.repair(Fault::Backup), wait],
+        C::OldSiteWrites => vec![case.repair(Fault::Network), remove("spec.restore")],
+        C::PromotionLapsed => {
+            vec![Remedy::command(format!("quorate promote --to {site}")), remove("spec.restore")]
+        }
+        C::OldSiteUnconfirmed => {
+            let destroyed = overriding(Rule::I25, format!("Destroyed/{site}"));
+            vec![case.repair(Fault::Network), destroyed.only_if("that site can never run again")]
+        }
+        C::Superseded => vec![Remedy::command(format!("quorate promote --to {site}"))],
+        C::PromotionDropped => vec![Remedy::edit(Edit::Set, "spec.primary").value(site)],
         C::AdoptNameClash => vec![correct("metadata.name")],
         C::SingleVoterNotAllowed => vec![Remedy::edit(Edit::Set, "spec.allowSingleVoter").value(true)],
         C::DomainBound

@@ -14,7 +14,7 @@ use quorate_api::member::{
     ReadDirRequest, ReleaseRequest, Reply, Report, RestartRequest, RootsRequest, SegmentPart, SegmentRequest,
     StopRequest, VouchRequest, WatchRequest,
 };
-use quorate_core::federation::member::{Grant, Mark, MemberReport};
+use quorate_core::federation::member::{Grant, Mark, MemberReport, Process};
 use quorate_core::id::{IncarnationId, Index, Term};
 use quorate_core::rotation::MemberRoots;
 use quorate_link::causes::chain;
@@ -211,7 +211,13 @@ impl Member for Api {
     type SegmentStream = BoxStream<'static, Result<SegmentPart, Status>>;
 
     async fn segment(&self, call: Call<SegmentRequest>) -> Result<Response<Self::SegmentStream>, Status> {
-        let SegmentRequest { epoch, after, alone } = call.into_inner();
+        let SegmentRequest { epoch, after, alone, fenced } = call.into_inner();
+        if fenced {
+            if self.report.borrow().process != Process::Fenced {
+                return Err(Status::failed_precondition("the member is not fenced"));
+            }
+            return segment::of_fenced(&self.options, epoch).await.map(Response::new);
+        }
         let times = self.times.borrow().after(after.unwrap_or(0));
         segment::made(&self.options, epoch, after, alone, times).await.map(Response::new)
     }

@@ -13,9 +13,10 @@ use quorate_link::host;
 use quorate_link::options::Options;
 use quorate_snapshot::{seal, wal};
 
-use crate::guard::Permit;
+use crate::guard::{Permit, StartMode};
 use crate::process::child::Child;
 use crate::process::command;
+use crate::process::logs::Logs;
 use crate::sample;
 use crate::volume::Volume;
 
@@ -31,9 +32,11 @@ impl Replayed {
     pub(crate) fn database(&self) -> String {
         self.file().display().to_string()
     }
+}
 
-    /// Removes the copy.
-    pub(crate) fn clear(&self) {
+/// Removes the copy.
+impl Drop for Replayed {
+    fn drop(&mut self) {
         if let Err(error) = remove(self.0.root()) {
             tracing::warn!(%error, "cannot remove {}, which is no longer needed", self.0.root().display());
         }
@@ -70,13 +73,36 @@ pub(crate) async fn replayed(
     log: File,
 ) -> Result<Replayed, Reason> {
     let from = volume.archive().join(folder);
-    let failed = |why: String| {
-        Reason::new(Code::HostFault).detail(format!("cannot replay the log of {}: {why}", from.display()))
-    };
     if !volume.archived().unwrap_or_default().iter().any(|known| known == folder) {
-        return Err(failed("it does not exist".to_owned()));
+        return Err(unreplayed(&from, "it does not exist"));
     }
-    let scratch = Replayed(Volume::new(volume.root().join("rescue"), PathBuf::new()));
+    replay(options, permit, (&from, volume.root().join("rescue")), log).await
+}
+
+/// The same for the directory of a fenced member, which is still in its place (rule I26).
+pub(crate) async fn of_fenced(options: &Options) -> Result<Replayed, Reason> {
+    let volume = Volume::new(options.volume.clone(), options.outside_mark.clone());
+    let failed = |error: &(dyn std::error::Error + 'static)| unreplayed(&volume.data(), &chain(error));
+    let grant = volume.grant().map_err(|error| failed(&error))?;
+    let known = grant.zip(volume.incarnation().map_err(|error| failed(&error))?);
+    let (grant, incarnation) = known.ok_or_else(|| unreplayed(&volume.data(), "it belongs to no member"))?;
+    let log = Logs::new(volume.etcd_log()).open().map_err(|error| failed(&error))?;
+    let permit = Permit { how: StartMode::Resume, incarnation, grant };
+    replay(options, &permit, (&volume.data(), volume.root().join("replay")), log).await
+}
+
+fn unreplayed(from: &Path, why: &str) -> Reason {
+    Reason::new(Code::HostFault).detail(format!("cannot replay the log of {}: {why}", from.display()))
+}
+
+async fn replay(
+    options: &Options,
+    permit: &Permit,
+    (from, scratch): (&Path, PathBuf),
+    log: File,
+) -> Result<Replayed, Reason> {
+    let failed = |why: String| unreplayed(from, &why);
+    let scratch = Replayed(Volume::new(scratch, PathBuf::new()));
     let (begin, end) = (from.join("member"), scratch.0.data().join("member"));
     let place = scratch.0.root().to_owned();
     let copied = tokio::task::spawn_blocking(move || {
@@ -94,7 +120,7 @@ pub(crate) async fn replayed(
     let child = Child::spawn(&etcd, &alone(args, client, peer), log)
         .map_err(|error| host::refused(format_args!("cannot start {}", etcd.display()), &error))?;
     let done = applied(options, client, last, child).await.map_err(&failed)?;
-    tracing::info!(folder, index = last, status = %done, "the log was replayed");
+    tracing::info!(folder = %from.display(), index = last, status = %done, "the log was replayed");
     let file = scratch.file();
     let sealed = tokio::task::spawn_blocking(move || {
         seal::append(&File::options().read(true).write(true).open(file)?)

@@ -82,10 +82,7 @@ async fn made(options: &Options, volume: &Volume, permit: &Permit, log: File) ->
         Some(Origin::Backup(place) | Origin::Exact(place)) => run(grant, place, &folder).await?,
         Some(Origin::Left(archived)) => {
             let rescued = rescue::replayed(options, volume, permit, archived, log).await?;
-            let done = run(grant, &rescued.database(), &folder).await;
-            // The copy is removed in any case: the archive still contains the original.
-            rescued.clear();
-            done?;
+            run(grant, &rescued.database(), &folder).await?;
         }
     }
     Ok(folder)

@@ -11,7 +11,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_api::member::SegmentPart;
 use quorate_backup::Error;
 use quorate_backup::changes::{Leases, since};
-use quorate_backup::full::{Identity, segment, willing};
+use quorate_backup::full::{Identity, of_database, segment, willing};
 use quorate_link::causes::chain;
 use quorate_link::etcd::EtcdClient;
 use quorate_link::options::Options;
@@ -23,7 +23,7 @@ use tokio::process::{Child, ChildStdout};
 use tonic::Status;
 
 use crate::volume::Volume;
-use crate::{sample, subprocess};
+use crate::{rescue, sample, subprocess};
 
 /// The hidden subcommand.
 pub const SUBCOMMAND: &str = "__segment";
@@ -45,6 +45,9 @@ struct SegmentJob {
     alone: bool,
     #[serde(default)]
     times: Timeline,
+    /// A database file that is read instead of etcd.
+    #[serde(default)]
+    database: Option<String>,
 }
 
 /// Starts the process and returns its output as a stream.
@@ -55,9 +58,26 @@ pub(crate) async fn made(
     alone: bool,
     times: Timeline,
 ) -> Result<BoxStream<'static, Result<SegmentPart, Status>>, Status> {
+    started(&SegmentJob { options: Options::clone(options), epoch, after, alone, times, database: None })
+        .await
+}
+
+/// The same for everything that the log of a fenced member has.
+pub(crate) async fn of_fenced(
+    options: &Arc<Options>,
+    epoch: u32,
+) -> Result<BoxStream<'static, Result<SegmentPart, Status>>, Status> {
+    let replayed =
+        rescue::of_fenced(options).await.map_err(|reason| Status::unavailable(reason.to_string()))?;
+    let (options, database) = (Options::clone(options), Some(replayed.database()));
+    let order = SegmentJob { options, epoch, after: None, alone: true, times: Timeline::default(), database };
+    // The copy lives as long as the stream.
+    Ok(started(&order).await?.inspect(move |_| _ = &replayed).boxed())
+}
+
+async fn started(order: &SegmentJob) -> Result<BoxStream<'static, Result<SegmentPart, Status>>, Status> {
     let failed = |error: io::Error| Status::internal(format!("cannot run the backup process: {error}"));
-    let order = SegmentJob { options: Options::clone(options), epoch, after, alone, times };
-    let order = serde_json::to_vec(&order).map_err(|error| failed(error.into()))?;
+    let order = serde_json::to_vec(order).map_err(|error| failed(error.into()))?;
     let mut child = subprocess::command()
         .map_err(failed)?
         .arg(SUBCOMMAND)
@@ -123,8 +143,20 @@ async fn make() -> Result<(), Error> {
     limit().map_err(io("/proc/self"))?;
     let mut order = Vec::new();
     io::stdin().read_to_end(&mut order).map_err(io("standard input"))?;
-    let SegmentJob { options, epoch, after, alone, times } =
+    let SegmentJob { options, epoch, after, alone, times, database } =
         serde_json::from_slice(&order).map_err(|error| io("standard input")(error.into()))?;
+    let identity = Identity {
+        federation: uuid::Uuid::from_u128(options.uid.0),
+        epoch,
+        ..Identity::of(0, options.slot.site.to_string())
+    };
+    // Bypasses the line buffer of the standard output.
+    let out = io::stdout().as_fd().try_clone_to_owned().map_err(io("standard output"))?;
+    let out = File::from(out);
+    if let Some(name) = database {
+        let file = File::open(&name).map_err(io(&name))?;
+        return of_database(&identity, &file, out).map_err(|source| Error::File { name, source });
+    }
     let client: EtcdClient = sample::client(&options).await.ok_or_else(|| {
         let source = io::Error::other("the certificates of the member cannot be used");
         Error::Io { name: options.certificates.client_cert.display().to_string(), source }
@@ -137,14 +169,7 @@ async fn make() -> Result<(), Error> {
     // etcd's database file is on this volume: it is read directly instead of through etcd.
     let client = client.with_data(&volume.data());
     let client = if alone && after.is_none() { willing(&client).await?.0 } else { client };
-    let identity = Identity {
-        federation: uuid::Uuid::from_u128(options.uid.0),
-        epoch,
-        ..Identity::of(0, options.slot.site.to_string())
-    };
-    // Bypasses the line buffer of the standard output.
-    let out = io::stdout().as_fd().try_clone_to_owned().map_err(io("standard output"))?;
-    let out = File::from(out);
+
     match after {
         None => segment(&client, &identity, ("standard output".to_owned(), out), times, &|_, _| {})
             .await

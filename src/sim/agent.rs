@@ -151,8 +151,9 @@ impl World {
             self.back_up(s, &mut agent.local_backups, now);
         }
         self.drive(s, agent, Input::Tick);
-        if !agent.dies {
+        if !agent.dies && !self.is_left_behind(agent) {
             self.question(s, agent);
+            self.judge_standby(s, agent);
             self.judge_quorum(s, agent);
             self.judge_routes(s, agent);
             if self.options.backups {

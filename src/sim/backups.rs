@@ -24,7 +24,9 @@ pub(crate) struct LocalBackups {
     pub(crate) local: BackupState,
     /// What it has published last.
     pub(crate) copies: Copies,
-    job: BackupJob,
+    pub(crate) job: BackupJob,
+    /// The beat that is on its way to the standby.
+    pub(crate) flight: Option<Box<crate::standby::Flight>>,
     /// The version of the folder that it has read.
     version: Option<u64>,
     /// When the next listing is due.
@@ -34,13 +36,20 @@ pub(crate) struct LocalBackups {
 impl LocalBackups {
     pub(crate) fn new(site: SiteName) -> Self {
         let local = BackupState::new(site);
-        Self { copies: local.copies(), local, job: BackupJob::default(), version: None, audit_at: 0 }
+        Self {
+            copies: local.copies(),
+            local,
+            job: BackupJob::default(),
+            flight: None,
+            version: None,
+            audit_at: 0,
+        }
     }
 
     pub(crate) fn assign(&mut self, job: BackupJob) {
         if job.assignment != self.job.assignment {
             self.local.assign(job.assignment.uid);
-            (self.local.survey, self.version) = (None, None);
+            (self.local.survey, self.version, self.flight) = (None, None, None);
         }
         self.job = job;
     }
@@ -50,7 +59,7 @@ impl LocalBackups {
     }
 
     /// Reads the manifest if that has changed, lists the files if that is due, and reads those of a depth.
-    fn audit(&mut self, uid: Uid, folder: &Folder, depth: Depth, now_ms: u64) {
+    pub(crate) fn audit(&mut self, uid: Uid, folder: &Folder, depth: Depth, now_ms: u64) {
         let changed = self.version.replace(folder.version) != Some(folder.version);
         if !changed && depth == Depth::Modified && now_ms < self.audit_at {
             return;
@@ -120,6 +129,7 @@ impl World {
             if matches!(local_backups.job.assignment.role, Role::Save(_) | Role::Share) {
                 self.supply(s, uid, local_backups, now_ms);
             }
+            self.do_duties(s, uid, local_backups, now_ms);
         } else {
             local_backups.local.listed(now_ms);
         }
@@ -157,7 +167,7 @@ impl World {
     }
 
     /// The data of a member at a revision.
-    fn state(&self, (c, at): (usize, At), revision: Revision) -> Option<State> {
+    pub(crate) fn state(&self, (c, at): (usize, At), revision: Revision) -> Option<State> {
         let digest = self.clusters[c].digest_at(at, revision.0)? ^ self.clusters[c].id.0;
         Some(State { revision, digest, users: self.clusters[c].nodes[at].users() })
     }
@@ -298,7 +308,7 @@ impl World {
             }
             copies.extend(lacking.into_iter().flatten().map(|id| (Some(to), id)));
         }
-        if local_backups.job.assignment.spec.store.is_some() {
+        if local_backups.job.assignment.spec.store.is_some() && self.reaches_bucket(s) {
             let lacks = |id: &&FileId| self.bucket.get(&uid).is_none_or(|folder| folder.get(**id).is_none());
             copies.extend(
                 offered

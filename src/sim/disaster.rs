@@ -88,6 +88,7 @@ impl World {
             revision: None,
             revision_epoch: None,
             earlier_users: None,
+            min_revision: None,
         });
         Cr::new(Spec { restore, ..Spec::clone(&current.spec) }, &self.key)
             .map(|cr| self.apply_spec(cr))
@@ -113,6 +114,9 @@ impl World {
     pub(crate) fn replace_cluster(&mut self, s: usize, grant: &Grant) {
         if grant.restore.is_none() {
             return;
+        }
+        if let Some(promised_until) = self.standby.promised_until.filter(|_| self.clusters.len() == 1) {
+            return self.fork(s, promised_until);
         }
         let Some(old) = self.clusters.last() else { return };
         let voters =

@@ -130,6 +130,9 @@ pub fn play_with(
     if world.clusters.iter().any(|cluster| !cluster.leader_holds_everything()) {
         world.violate("no acknowledged write is lost", "the leader lacks an acknowledged write".to_owned());
     }
+    if let Some(second) = super::standby::history::play(seed, &world.key, trace).filter(|_| given.is_none()) {
+        world.add_results(second);
+    }
     let operations = ["AddLearner", "Promote", "Remove", "UpdateUrl"];
     Report {
         seed,
@@ -145,6 +148,19 @@ pub fn play_with(
         trace: world.trace.unwrap_or_default(),
         writes: world.clusters.iter().map(super::etcd::Cluster::acknowledged).sum(),
         views: world.views,
+    }
+}
+
+impl World {
+    /// Counts what has happened in another world too.
+    fn add_results(&mut self, other: Self) {
+        self.violations.extend(other.violations);
+        self.trace.iter_mut().zip(other.trace).for_each(|(own, lines)| own.extend(lines));
+        self.refusals.iter_mut().zip(other.refusals).for_each(|(own, more)| *own += more);
+        for (kind, count) in other.truth.operations {
+            *self.truth.operations.entry(kind).or_default() += count;
+        }
+        self.events += other.events;
     }
 }
 

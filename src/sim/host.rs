@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::backup::Copies;
+use quorate_core::backup::{Copies, StandbyFacts};
 use quorate_core::controller::{Action, Address, Env, Facts, Failure, Needs};
 use quorate_core::federation::distance::Distance;
 use quorate_core::federation::member::{Mark, MemberReport, Process};
@@ -67,7 +67,7 @@ impl Env for Host<'_> {
 
     fn facts(&self, needs: &Needs) -> Facts {
         let Self { world, s, follows, .. } = *self;
-        let site = &world.sites[s];
+        let (site, assignment) = (&world.sites[s], &self.local_backups.job.assignment);
         let address = |(slot, listed): &(Slot, Option<PeerUrl>)| {
             let volume = site.volumes.iter().find(|volume| volume.slot == *slot && volume.placed)?;
             Some(Address {
@@ -115,6 +115,10 @@ impl Env for Host<'_> {
             backup_age_s: self.local_backups.local.age_s(self.now),
             backups_listed_ms: self.local_backups.local.listed_ago_ms(self.now),
             backups_labelled: self.local_backups.local.labelled,
+            standby: assignment.duties.as_ref().map(|_| {
+                let facts = self.local_backups.local.standby_facts(assignment.standby(), self.now);
+                Box::new(StandbyFacts { unix_ms: world.wall(s).cast_unsigned(), ..facts })
+            }),
             record_changed: site.setup.record_gone.is_some() || site.store.version != self.version,
             ..Facts::default()
         }
@@ -185,6 +189,7 @@ impl World {
                 let v = world.volume(s, &slot);
                 if world.sites[s].volumes[v].incarnation.as_ref().is_some_and(|there| there.id == id) {
                     world.note(|| format!("archives a directory: {why}"), Some(s));
+                    world.judge_archive(s, v);
                     let left = world.left(s, v).filter(|_| why == "removed");
                     world.archive(s, v);
                     if left.is_some() {
@@ -192,6 +197,7 @@ impl World {
                     }
                 }
             }
+            Action::Fence(slot, id) => world.fence(s, &slot, id),
             Action::Stop(slot, _) => world.stop_for_hibernation(s, &slot, false),
             Action::Suspend(slot) => world.stop_for_hibernation(s, &slot, true),
             // No volume is stranded here: one that is lost is empty at once.

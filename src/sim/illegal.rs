@@ -348,6 +348,9 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
         | Rule::I21
         | Rule::I22
         | Rule::I23
+        | Rule::I24
+        | Rule::I25
+        | Rule::I26
         | Rule::I27
         | Rule::I28
         | Rule::I30 => {

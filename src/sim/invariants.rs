@@ -71,7 +71,8 @@ fn i7_one_seed_per_epoch(w: &World) -> Option<String> {
         return None;
     }
     let served = w.clusters.iter().filter(|c| c.acknowledged() > 0 || c.nodes.len() > 1).count();
-    if served > 1 {
+    // The operator has promoted a standby beside the first one; rules I25 and I26 judge that.
+    if served > 1 + usize::from(w.is_forked()) {
         return Some(format!("{served} clusters served"));
     }
     let seeds = &w.truth.seeds;

@@ -40,6 +40,7 @@ pub mod setup;
 pub mod shrink;
 pub mod site;
 mod space;
+mod standby;
 mod strike;
 #[cfg(test)]
 mod tests;

@@ -49,7 +49,7 @@ impl World {
     pub fn supervise(&mut self, s: usize, v: usize) {
         let running = self.node(s, v).is_some_and(|n| n.running);
         let volume = &mut self.sites[s].volumes[v];
-        if !volume.supervised || volume.process == Process::Stopped {
+        if !volume.supervised || matches!(volume.process, Process::Stopped | Process::Fenced) {
             return;
         }
         if volume.held_until > self.now {
@@ -249,7 +249,7 @@ impl World {
     pub fn archive(&mut self, s: usize, v: usize) {
         if let Some((cluster, at)) = self.sites[s].volumes[v].node {
             let attested = self.attested_lost(self.clusters[cluster].nodes[at].id);
-            let permitted = attested || self.truth.rolls_back;
+            let permitted = attested || self.truth.rolls_back || self.is_forked() && cluster == 0;
             self.truth.note_archive(&self.clusters[cluster], at, permitted);
             self.clusters[cluster].stop(at);
         }

@@ -23,6 +23,7 @@ impl World {
             revision,
             revision_epoch: None,
             earlier_users: None,
+            min_revision: None,
         };
         let Some(lines) = Cr::new(Spec { restore: Some(restore), ..Spec::clone(&before.spec) }, &self.key)
         else {

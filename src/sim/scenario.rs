@@ -81,6 +81,8 @@ fn spec(clusters: &[(&str, u32)], single: bool) -> Spec {
         hibernate: None,
         leader: None,
         etcd: None,
+        standby: None,
+        primary: None,
         allow_single_voter: single.then_some(true),
         bootstrap: None,
         adopt: None,

@@ -56,7 +56,7 @@ impl World {
     pub(crate) fn drop_role(&mut self, site: &SiteName) -> bool {
         self.scenario.tiebreaker = None;
         self.edit_spec(|spec| {
-            spec.clusters.iter_mut().filter(|one| one.name == *site).for_each(|one| one.role = None)
+            spec.clusters.iter_mut().filter(|one| one.name == *site).for_each(|one| one.role = None);
         })
     }
 

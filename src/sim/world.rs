@@ -171,6 +171,7 @@ pub struct World {
     /// Views for the benchmark.
     pub views: Vec<(View, Desired)>,
     pub(crate) healed: bool,
+    pub(crate) standby: super::standby::Standby,
     pub(crate) notes: super::operator::Notes,
     pub(crate) clients: Rng,
     queue: BinaryHeap<Reverse<Due>>,
@@ -201,6 +202,7 @@ impl World {
             trace: trace.then(Vec::new),
             views: Vec::new(),
             healed: false,
+            standby: super::standby::Standby::default(),
             notes: Vec::new(),
             clients: Rng::new(seed, 4),
             queue: BinaryHeap::with_capacity(64),

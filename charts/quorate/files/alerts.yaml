@@ -23,6 +23,23 @@ groups:
           summary: two etcd clusters serve {{ $labels.federation }}
           description: Two etcd clusters of {{ $labels.federation }} accept writes. The writes of one of them will be lost.
           runbook_url: RUNBOOKS/quorum-lost.md
+      - alert: QuorateOldSiteUnconfirmed
+        expr: quorate_unresolved{reason="OldSiteUnconfirmed"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: the old site of {{ $labels.federation }} may still accept writes
+          description: The standby of {{ $labels.federation }} was promoted, and a lost site has not confirmed that it has stopped. Its writes will not reach the new etcd.
+          runbook_url: RUNBOOKS/standby.md
+      - alert: QuorateStandbyNotReady
+        expr: quorate_standby_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: the standby of {{ $labels.federation }} could not take over
+          description: A promotion would fail, or lose more than spec.standby.maxLossSeconds. The condition StandbyReady of {{ $labels.federation }} names the cause.
+          runbook_url: RUNBOOKS/standby.md
       # quorate replaces a single follower with other data within minutes.
       - alert: QuorateDivergentData
         expr: quorate_unresolved{reason="DivergentData"} == 1
@@ -35,7 +52,7 @@ groups:
           runbook_url: RUNBOOKS/divergent-data.md
       # The reasons that are left out have alerts of their own.
       - alert: QuorateStalled
-        expr: quorate_unresolved{reason!~"EpochConflict|DivergentData|QuorumLost|LostMemberUnconfirmed"} == 1
+        expr: quorate_unresolved{reason!~"EpochConflict|OldSiteUnconfirmed|DivergentData|QuorumLost|LostMemberUnconfirmed"} == 1
         for: 15m
         labels:
           severity: warning

@@ -12,6 +12,7 @@ mod past;
 mod proofs;
 mod recovery;
 mod source;
+mod standby;
 
 use quorate_harness::case::Cases;
 
@@ -27,5 +28,6 @@ pub(crate) const CASES: &[Cases] = &[
     past::CASES,
     proofs::CASES,
     source::CASES,
+    standby::CASES,
     encryption::CASES,
 ];

@@ -889,6 +889,53 @@ data:
               "legendFormat": "{{federation}} changes in 15 min"
             }
           ]
+        },
+        {
+          "id": 15,
+          "title": "Loss window of the standby",
+          "description": "A promotion of the standby could lose the writes of this time.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 0,
+            "y": 56
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "s",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "min by (federation) (quorate_standby_loss_seconds{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}}"
+            }
+          ]
         }
       ]
     }
@@ -1401,6 +1448,23 @@ spec:
             summary: two etcd clusters serve {{ $labels.federation }}
             description: Two etcd clusters of {{ $labels.federation }} accept writes. The writes of one of them will be lost.
             runbook_url: https://runbooks.example.com/quorate/quorum-lost.md
+        - alert: QuorateOldSiteUnconfirmed
+          expr: quorate_unresolved{reason="OldSiteUnconfirmed"} == 1
+          labels:
+            severity: critical
+          annotations:
+            summary: the old site of {{ $labels.federation }} may still accept writes
+            description: The standby of {{ $labels.federation }} was promoted, and a lost site has not confirmed that it has stopped. Its writes will not reach the new etcd.
+            runbook_url: https://runbooks.example.com/quorate/standby.md
+        - alert: QuorateStandbyNotReady
+          expr: quorate_standby_ready == 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: the standby of {{ $labels.federation }} could not take over
+            description: A promotion would fail, or lose more than spec.standby.maxLossSeconds. The condition StandbyReady of {{ $labels.federation }} names the cause.
+            runbook_url: https://runbooks.example.com/quorate/standby.md
         # quorate replaces a single follower with other data within minutes.
         - alert: QuorateDivergentData
           expr: quorate_unresolved{reason="DivergentData"} == 1
@@ -1413,7 +1477,7 @@ spec:
             runbook_url: https://runbooks.example.com/quorate/divergent-data.md
         # The reasons that are left out have alerts of their own.
         - alert: QuorateStalled
-          expr: quorate_unresolved{reason!~"EpochConflict|DivergentData|QuorumLost|LostMemberUnconfirmed"} == 1
+          expr: quorate_unresolved{reason!~"EpochConflict|OldSiteUnconfirmed|DivergentData|QuorumLost|LostMemberUnconfirmed"} == 1
           for: 15m
           labels:
             severity: warning

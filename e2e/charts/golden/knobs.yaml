@@ -987,6 +987,53 @@ data:
               "legendFormat": "{{federation}} changes in 15 min"
             }
           ]
+        },
+        {
+          "id": 15,
+          "title": "Loss window of the standby",
+          "description": "A promotion of the standby could lose the writes of this time.",
+          "type": "timeseries",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 12,
+            "x": 0,
+            "y": 56
+          },
+          "fieldConfig": {
+            "defaults": {
+              "unit": "s",
+              "min": 0,
+              "custom": {
+                "lineWidth": 1,
+                "fillOpacity": 0
+              }
+            },
+            "overrides": []
+          },
+          "options": {
+            "legend": {
+              "displayMode": "list",
+              "placement": "bottom"
+            },
+            "tooltip": {
+              "mode": "multi"
+            }
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "min by (federation) (quorate_standby_loss_seconds{federation=~\"$federation\"})",
+              "legendFormat": "{{federation}}"
+            }
+          ]
         }
       ]
     }

@@ -116,8 +116,10 @@ fn requested_transfers(log: &str) -> u64 {
 
 /// The rules of [`Logs::check_rules`], for these starts and these members of quorate.
 fn check(etcds: &[Process], added: &[Added], clusters: usize) -> Result<()> {
-    // A recovery from a survivor replays its log in an etcd on a copy, which is never a member (src/member/rescue.rs).
-    let replays = |etcd: &Process| etcd.flag("data-dir").is_some_and(|dir| dir.ends_with("/rescue/data"));
+    // A recovery from a survivor replays its log in an etcd on a copy, which is never a member (src/member/rescue.rs). So
+    // does a superseded site.
+    let is_copy = |dir: &str| dir.ends_with("/rescue/data") || dir.ends_with("/replay/data");
+    let replays = |etcd: &Process| etcd.flag("data-dir").is_some_and(is_copy);
     let etcds: Vec<&Process> = etcds.iter().filter(|etcd| clusters == 1 || !replays(etcd)).collect();
     for etcd in &etcds {
         for forbidden in ["force-new-cluster", "max-learners", "experimental-max-learners"] {

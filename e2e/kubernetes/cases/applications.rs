@@ -4,6 +4,7 @@
 mod healing;
 mod patroni;
 mod prefixes;
+mod standby;
 mod tiebreaker;
 mod user;
 
@@ -34,7 +35,8 @@ pub(crate) const CASES: &[Case] = &[
     Case::healthy("applications::go_on_when_their_member_is_killed", killed),
     Case::healthy("applications::go_on_without_the_cluster_of_the_leader", leader),
     Case::fresh("applications::go_on_with_two_clusters_and_a_tiebreaker", tiebreaker::losses),
-    Case::fresh("applications::a_machine_is_rebuilt_rotated_and_removed", tiebreaker::life_cycle),
+    Case::fresh("applications::a_machine_is_rebuilt_rotated_and_removed", tiebreaker::lifecycle),
+    Case::alone("applications::go_on_at_a_standby", standby::case).etcd_clusters(2),
     Case::shared("applications::whatever_the_agent_made_comes_back", healing::case).gate(),
     Case::shared("applications::two_api_servers_cannot_read_each_other", prefixes::case),
     Case::shared("applications::patroni_keeps_its_primary_without_a_cluster", patroni::case),

@@ -156,6 +156,7 @@ const RUNBOOKS: &[Page] = &[
     ("runbooks/no-record.md", &[HEALTHY, "main-quorate-record"]),
     ("runbooks/earlier-backups.md", &[HEALTHY]),
     ("runbooks/alarm.md", &["DB SIZE", HEALTHY]),
+    ("runbooks/standby.md", &[HEALTHY]),
     ("runbooks/promotion.md", &["deleted", HEALTHY]),
 ];
 

@@ -13,6 +13,8 @@ use quorate_api::config::{Key, SiteConfig};
 use quorate_api::crd;
 use quorate_cli::cmd::explain::{self, placeholders};
 use quorate_cli::failure::EXIT_CODES;
+use quorate_core::condition::{Condition, ConditionStatus, ConditionType};
+use quorate_core::federation::standby::StandbyStatus;
 use quorate_core::reason::Code;
 use serde_json::Value;
 
@@ -264,7 +266,19 @@ fn example() -> quorate_core::condition::Status {
     let reason = Code::MemberSlow.name().to_owned();
     let warnings = vec![quorate_core::federation::status::Warning { reason, ..Default::default() }];
     let reason = Some(Code::QuorumLost.into());
-    quorate_core::condition::Status { namespace, name, warnings, reason, ..Default::default() }
+    // Others exist only beside a standby.
+    let ready = Condition::new(ConditionType::StandbyReady, ConditionStatus::True, "InStep", String::new());
+    let standby = Some(Box::new(StandbyStatus { synced_at_ms: Some(0), ..Default::default() }));
+    let conditions = vec![ready];
+    quorate_core::condition::Status {
+        namespace,
+        name,
+        conditions,
+        warnings,
+        reason,
+        standby,
+        ..Default::default()
+    }
 }
 
 /// Calls `row` for every field below an object schema, outer ones first.

@@ -46,6 +46,8 @@ fn desired(wanted: &Manifest) -> Desired {
         adopts: wanted.spec.adopts().cloned(),
         adopt_mode: wanted.spec.adopt_mode(),
         tiebreakers: wanted.spec.tiebreakers(),
+        standby: None,
+        promoted: None,
         max_backup_age_s: None,
         backup_every_s: None,
         pending: None,

@@ -22,7 +22,7 @@ fn unanswered(error: &etcd::Error) -> Fault {
 }
 
 impl<R: Runtime> Backups<R> {
-    async fn client(&self, slot: &Slot) -> Result<EtcdClient, Fault> {
+    pub(super) async fn client(&self, slot: &Slot) -> Result<EtcdClient, Fault> {
         self.etcd.client(slot).await.ok_or_else(|| Fault::new("there is no client for the local etcd"))
     }
 

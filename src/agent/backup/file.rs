@@ -1,6 +1,7 @@
 //! Makes one backup file from the local member.
 
 use futures::StreamExt as _;
+use futures::future::OptionFuture;
 use jiff::Timestamp;
 use quorate_backup::incoming::{Incoming, key};
 use quorate_backup::location::created;
@@ -42,6 +43,7 @@ impl<R: Runtime> Backups<R> {
     pub(super) async fn file(&self, order: FileRequest<'_>) -> Result<Option<NewFile>, Interrupted> {
         let FileRequest { slot, round, reading, after } = order;
         let (leader, last) = (round.leader, after.map(|set| set.last().last));
+        let watching = OptionFuture::from(last.map(|_| self.local_backups.0.watching.lock())).await;
         let mut parts = self.runtime.supervisors().segment(slot, round.epoch, last, leader.sealing).await?;
         let Some(first) = parts.next().await.transpose()? else { return Ok(None) };
         let repository = self.local_backups.repository()?;
@@ -56,6 +58,7 @@ impl<R: Runtime> Backups<R> {
         while let Some(part) = parts.next().await.transpose()? {
             incoming.write(&part).await.map_err(|error| fault(&error))?;
         }
+        drop(watching);
         let (found, sha256) = incoming.finish().await.map_err(|error| fault(&error))?;
         // Beside a full snapshot the keys are saved all the same, and the next round finds the change.
         let current =

@@ -31,6 +31,9 @@ impl<R: Runtime> Backups<R> {
         if let Err(fault) = self.local_backups.scan(Depth::All).await {
             tracing::warn!(%federation, %fault, "the local backups cannot be read for the restore");
         }
+        if let Err(fault) = self.local_backups.merge_tail(uid).await {
+            tracing::warn!(%federation, %fault, "the restore goes on without the end of the tail");
+        }
         self.local_backups.0.read_for.fetch_max(epoch.0, Ordering::Relaxed);
         let late = |_| Err(Fault::new("it does not answer"));
         let stores = tokio::time::timeout(STORE_TIMEOUT, self.stores(assignment)).await.unwrap_or_else(late);
@@ -43,7 +46,8 @@ impl<R: Runtime> Backups<R> {
         if let Some(fault) = failed {
             tracing::warn!(%federation, %fault, "the restore goes on without some backups of the store");
         }
-        future::join_all(assignment.others.iter().map(|site| self.pass_on(assignment, site, epoch))).await;
+        let others = assignment.others.iter().filter(|site| !assignment.lost.contains(site));
+        future::join_all(others.map(|site| self.pass_on(assignment, site, epoch))).await;
         self.local_backups.edit_state(|local| local.gathered = epoch);
     }
 

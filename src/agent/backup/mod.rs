@@ -10,6 +10,7 @@
 pub mod access;
 mod bucket;
 mod evidence;
+mod feed;
 mod file;
 mod gather;
 mod keys;
@@ -17,6 +18,7 @@ mod moving;
 mod overdue;
 mod ownership;
 mod panics;
+mod promotion;
 pub mod reader;
 mod replicate;
 mod save;
@@ -26,9 +28,10 @@ mod survey;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use futures::future::{self, BoxFuture};
-use quorate_core::backup::{Assignment, Role};
+use futures::future::{self, BoxFuture, OptionFuture};
+use quorate_core::backup::{Assignment, Duties, Role};
 use quorate_core::controller::{Names, Sender};
+use quorate_core::id::Uid;
 
 use crate::adapters::Runtime;
 use crate::etcd::EtcdPorts;
@@ -85,6 +88,7 @@ impl<R: Runtime> Backups<R> {
             assignment.survey.map(|spec| self.survey(assignment, spec).boxed()).into_iter().collect();
         let Some(uid) = assignment.uid else { return work };
         work.extend(assignment.gather.map(|epoch| self.gather(assignment, uid, epoch).boxed()));
+        work.extend(self.duties(assignment, uid));
         if matches!(assignment.role, Role::Save(_) | Role::Share) {
             work.extend(assignment.others.iter().map(|site| self.copy(assignment, site).boxed()));
             work.push(self.copy_to_standbys(assignment).boxed());
@@ -92,6 +96,8 @@ impl<R: Runtime> Backups<R> {
         match &assignment.role {
             Role::Save(slot) => {
                 work.push(self.save(slot).boxed());
+                let standby = assignment.standby().filter(|site| **site != self.names.site);
+                work.extend(standby.map(|site| self.feed(assignment, slot, site).boxed()));
                 work.extend(
                     assignment.spec.store.iter().map(|url| self.upload(assignment, uid, slot, url).boxed()),
                 );
@@ -107,6 +113,30 @@ impl<R: Runtime> Backups<R> {
             Role::Hold | Role::Share => {}
         }
         work
+    }
+
+    /// The parts that a standby adds at any site.
+    fn duties<'a>(&'a self, assignment: &'a Assignment, uid: Uid) -> Vec<BoxFuture<'a, ()>> {
+        let Some(Duties { standby, announces, saves }) = assignment.duties.as_deref() else {
+            return Vec::from_iter(assignment.bound.then(|| self.local_backups.drop_tail().boxed()));
+        };
+        let store = assignment.spec.store.as_deref().map(|url| (uid, url));
+        let watch = match standby {
+            Some(site) if *site == self.names.site => Some(self.local_backups.audit_tail(uid).boxed()),
+            Some(site) => {
+                let labels = store.map(|store| self.watch_for_promotion(assignment, store, site));
+                Some(
+                    future::join(self.local_backups.drop_tail(), OptionFuture::from(labels))
+                        .map(drop)
+                        .boxed(),
+                )
+            }
+            None => None,
+        };
+        let announce =
+            store.zip(announces.as_ref()).map(|(store, own)| self.announce(assignment, store, own).boxed());
+        let save = saves.as_ref().map(|member| self.save_late_writes(assignment, uid, member).boxed());
+        [watch, announce, save].into_iter().flatten().collect()
     }
 }
 

@@ -97,6 +97,10 @@ impl<R: Runtime> Backups<R> {
                 }
                 Err(fault) => {
                     refusals = if lacks(&job.borrow()) { refusals + 1 } else { 0 };
+                    // The loss window of a standby grows during each pause.
+                    if assignment.standby() == Some(site) && refusals < REFUSALS {
+                        attempts.wait.reset();
+                    }
                     self.failed(&mut attempts, &fault, refusals >= REFUSALS).await;
                 }
             }

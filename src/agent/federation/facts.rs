@@ -1,7 +1,7 @@
 //! Collects what the adapters know without waiting, for the controller.
 
 use quorate_api::calendar;
-use quorate_core::backup::Copies;
+use quorate_core::backup::{Copies, StandbyFacts};
 use quorate_core::controller::{Address, Env, Facts, Input, Needs, Sampled};
 use quorate_core::federation::spec::WindowSpec;
 use quorate_core::federation::view::Opening;
@@ -71,6 +71,10 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
             backup_age_s,
             backups_listed_ms,
             backups_labelled,
+            standby: self.local_backups.and_then(LocalBackups::standby_facts).map(|facts| {
+                let (room, lacks_credentials) = (runtime.room(), !runtime.applications_current());
+                Box::new(StandbyFacts { room, lacks_credentials, ..facts })
+            }),
         }
     }
 }

@@ -240,6 +240,7 @@ async fn act(
             Box::pin(runtime.supervisors().stop(&slot, id, Some(reason))).await
         }
         Action::Stop(slot, id) => Box::pin(runtime.supervisors().stop(&slot, id, None)).await,
+        Action::Fence(slot, id) => Box::pin(runtime.supervisors().fence(&slot, id)).await,
         Action::Suspend(slot) => runtime.suspend(&slot).await,
         Action::Retire(slot) => runtime.retire(&slot).await,
         Action::AbandonVolume(slot) => runtime.abandon_volume(&slot).await,

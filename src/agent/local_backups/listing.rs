@@ -11,7 +11,7 @@ use std::path::Path;
 use quorate_backup::journal::folder;
 use quorate_backup::store::Store;
 use quorate_backup::work;
-use quorate_core::id::{Epoch, FederationKey, FileId, Revision, Uid};
+use quorate_core::id::{Epoch, FederationKey, FileId, Revision, SiteName, Uid};
 
 use crate::fault::Fault;
 
@@ -24,6 +24,8 @@ pub(crate) enum Label {
     Deleted((Epoch, Revision), u64),
     /// The etcd of this epoch lacks the state that the backups have at this revision (rule I19).
     Diverged((Epoch, Revision)),
+    /// This standby has started this epoch, with the old one up to this revision (rule I26).
+    Promoted((Epoch, Revision), SiteName),
 }
 
 impl Label {
@@ -39,6 +41,7 @@ impl Label {
             "name" => Some(Self::Name(rest.to_owned())),
             "deleted" => Some(Self::Deleted(reach()?, numbers.next()??)),
             "diverged" => Some(Self::Diverged(reach()?)),
+            "promoted" => Some(Self::Promoted(reach()?, rest.splitn(3, '-').nth(2)?.parse().ok()?)),
             _ => None,
         }
     }
@@ -55,6 +58,7 @@ impl fmt::Display for Label {
             Self::Name(name) => write!(f, "name-{name}"),
             Self::Deleted((epoch, revision), at) => write!(f, "deleted-{epoch}-{revision}-{at}"),
             Self::Diverged((epoch, revision)) => write!(f, "diverged-{epoch}-{revision}"),
+            Self::Promoted((epoch, revision), site) => write!(f, "promoted-{epoch}-{revision}-{site}"),
         }
     }
 }

@@ -8,6 +8,7 @@ use quorate_api::peer::peer_client::PeerClient;
 use quorate_api::peer::{Document, KeepPart};
 use quorate_backup::journal::folder;
 use quorate_backup::store::Store;
+use quorate_core::backup::tail::Receipt;
 use quorate_core::controller::Sender;
 use quorate_core::id::{FileId, SiteName};
 use quorate_link::transport::{Channel, dial};
@@ -18,11 +19,14 @@ use tonic::Streaming;
 use super::{FederationPeers, Rpc, Standbys};
 use crate::fault::Fault;
 use crate::local_backups::Offer;
+use crate::local_backups::tail::Head;
 
 /// Bytes per message.
 const PART: u64 = 256 << 10;
 /// A full snapshot takes long on a slow link; a broken connection is noticed earlier.
 const TRANSFER_TIMEOUT: Duration = Duration::from_hours(2);
+
+const BEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl FederationPeers {
     /// The connection to the agent of another site.
@@ -72,6 +76,30 @@ impl FederationPeers {
         let sha256: String =
             document::decode(format::COPY, &given, &body).map_err(|error| Fault::from_error(&error))?;
         if sha256 == segment.sha256 { Ok(()) } else { Err(Fault::new("the stored checksum differs")) }
+    }
+}
+
+impl FederationPeers {
+    /// Sends a beat to the standby, with the bytes of its piece.
+    pub(crate) async fn send_beat(
+        &self,
+        to: &Channel,
+        from: Sender,
+        head: &Head,
+        bytes: &[u8],
+    ) -> Result<Receipt, Fault> {
+        let body = document::encode(head).map_err(|error| Fault::from_error(&error))?;
+        let envelope = Some(self.mesh.envelope(Some(&self.key), from));
+        let entry = Some(Document { envelope, format: format::TAIL.to_owned(), body });
+        let rest = bytes.chunks(256 << 10).map(|data| KeepPart { entry: None, data: data.to_vec() });
+        let parts: Vec<_> = [KeepPart { entry, data: Vec::new() }].into_iter().chain(rest).collect();
+        let mut request = tonic::Request::new(stream::iter(parts));
+        // The link has to carry 100 KiB a second.
+        request.set_timeout(BEAT_TIMEOUT + Duration::from_millis(bytes.len() as u64 / 100));
+        let answer = PeerClient::new(to.clone()).tail(request).await;
+        let answer = answer.map_err(|status| Fault::new(dial::failure(&status)))?.into_inner();
+        document::decode(format::TAIL, &answer.format, &answer.body)
+            .map_err(|error| Fault::from_error(&error))
     }
 }
 

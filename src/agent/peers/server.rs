@@ -26,6 +26,7 @@ use super::envelope::{self, Checked, Refusal};
 use super::{Mesh, RECEIVED_MAX, ReceivedView, Rpc, copies, questions, removal_notices};
 use crate::handle::Handle;
 use crate::local_backups::standby::StandbyBackups;
+use crate::local_backups::tail::PIECE_MAX;
 use crate::local_backups::{LocalBackups, Offer};
 
 /// Larger messages are refused before they are read (docs/internals/networking.md).
@@ -267,6 +268,25 @@ impl Peer for Service {
         let taken = local_backups.store_copy((uid, epoch), entry, copies::parts(parts)).await;
         let sha256 = taken.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
         self.document(&key, format::COPY, document::encode(&sha256))
+    }
+
+    async fn tail(&self, request: Request<tonic::Streaming<KeepPart>>) -> Result<Response<Document>, Status> {
+        let (metadata, extensions, mut parts) = request.into_parts();
+        let head = parts.message().await?.and_then(|part| part.entry).unwrap_or_default();
+        let read = |given: &str, body: &[u8]| document::decode(format::TAIL, given, body);
+        let (site, key, from, head) = self.read(Request::from_parts(metadata, extensions, head), read)?;
+        let (local_backups, uid, _) = self.local_backups(&site, &key, from).await?;
+        let mut bytes = Vec::new();
+        while let Some(part) = parts.message().await? {
+            bytes.extend(part.data);
+            // Encryption adds a little.
+            if bytes.len() > 2 * PIECE_MAX {
+                return Err(Status::invalid_argument("the piece is too large"));
+            }
+        }
+        let receipt = local_backups.take_beat(uid, head, bytes).await;
+        let receipt = receipt.map_err(|fault| Status::failed_precondition(fault.to_string()))?;
+        self.document(&key, format::TAIL, document::encode(&receipt))
     }
 
     async fn drain(&self, request: Request<Document>) -> Result<Response<Document>, Status> {

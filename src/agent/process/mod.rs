@@ -291,6 +291,12 @@ impl Runtime for ProcessRuntime {
         self.shared.supervisors.grant(grant).await
     }
 
+    fn room(&self) -> Option<u64> {
+        let members = self.shared.folder.join("members");
+        let disk = members.ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok())?;
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
     async fn inspect(&self, version: &str) -> Result<Version, Reason> {
         let found = program::find(&slot::etcd_dir(&self.shared.site), version).await;
         found.map(|program| program.version).map_err(|error| error.problem())

@@ -18,8 +18,8 @@ use quorate_api::config::SiteConfig;
 use quorate_api::document::{self, DocumentError, format};
 use quorate_api::member::member_client::MemberClient;
 use quorate_api::member::{
-    GrantRequest, Question, ReleaseRequest, Reply, Report, RestartRequest, SegmentPart, SegmentRequest,
-    StopRequest, VouchRequest, WatchRequest,
+    FenceRequest, GrantRequest, Question, ReleaseRequest, Reply, Report, RestartRequest, SegmentPart,
+    SegmentRequest, StopRequest, VouchRequest, WatchRequest,
 };
 use quorate_core::controller::{Stale, Supervised};
 use quorate_core::federation::member::{DirFacts, Grant, IncarnationState, Mark, MemberReport};
@@ -360,15 +360,29 @@ impl Supervisors {
         after: Option<Revision>,
         alone: bool,
     ) -> Result<ByteStream, Interrupted> {
+        let (epoch, after) =
+            (u32::try_from(epoch.0).unwrap_or(u32::MAX), after.map(|after| after.0.cast_unsigned()));
+        self.bytes(slot, SegmentRequest { epoch, after, alone, fenced: false }).await
+    }
+
+    /// The same for everything that the log of a fenced member has.
+    pub async fn last_segment(&self, slot: &Slot, epoch: Epoch) -> Result<ByteStream, Interrupted> {
+        let epoch = u32::try_from(epoch.0).unwrap_or(u32::MAX);
+        self.bytes(slot, SegmentRequest { epoch, after: None, alone: true, fenced: true }).await
+    }
+
+    /// Stops the etcd of an incarnation, which never starts again. Its directory stays where it is.
+    pub async fn fence(&self, slot: &Slot, incarnation: IncarnationId) -> Result<(), Fault> {
+        let request = FenceRequest { incarnation: incarnation.to_string(), reason: "superseded".to_owned() };
+        self.client(slot)?.fence(request).await.map(drop).map_err(|status| refused(&status))
+    }
+
+    async fn bytes(&self, slot: &Slot, request: SegmentRequest) -> Result<ByteStream, Interrupted> {
         let interrupted = |status: &tonic::Status| match status.code() {
             tonic::Code::OutOfRange => Interrupted::Gone(status.message().to_owned()),
             _ => Interrupted::Fault(refused(status)),
         };
-        let request = SegmentRequest {
-            epoch: u32::try_from(epoch.0).unwrap_or(u32::MAX),
-            after: after.map(|after| after.0.cast_unsigned()),
-            alone,
-        };
+
         let parts = self.client(slot)?.segment(request).await.map_err(|status| interrupted(&status))?;
         let data = move |part: Result<SegmentPart, tonic::Status>| {
             part.map(|part| part.data).map_err(|status| interrupted(&status))

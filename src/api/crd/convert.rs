@@ -99,6 +99,8 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         maintenance,
         hibernate,
         leader,
+        standby,
+        primary,
         etcd,
         allow_single_voter,
         bootstrap,
@@ -118,6 +120,8 @@ pub fn spec_from_cr(spec: &FederatedEtcdSpec) -> Result<Spec, Vec<SpecError>> {
         maintenance: maintenance.clone(),
         hibernate: *hibernate,
         leader: leader.clone(),
+        standby: standby.clone(),
+        primary: primary.as_ref().and_then(|site| errors.parse("spec.primary", site)),
         etcd: etcd.clone(),
         allow_single_voter: *allow_single_voter,
         bootstrap: bootstrap.as_ref().map(|section| {
@@ -201,7 +205,8 @@ fn adopt_of(section: &AdoptSection, errors: &mut Errors) -> Option<AdoptSpec> {
 }
 
 fn restore_of(section: &RestoreSection, errors: &mut Errors) -> Option<RestoreSpec> {
-    let RestoreSection { mode, confirm, lost_sites, revision, revision_epoch, earlier_users } = section;
+    let RestoreSection { mode, confirm, lost_sites, revision, revision_epoch, earlier_users, min_revision } =
+        section;
     let lost_sites = errors.list("spec.restore.lostSites", lost_sites.as_ref());
     let confirm = errors.parse("spec.restore.confirm", confirm)?;
     Some(RestoreSpec {
@@ -211,13 +216,14 @@ fn restore_of(section: &RestoreSection, errors: &mut Errors) -> Option<RestoreSp
         revision: *revision,
         revision_epoch: *revision_epoch,
         earlier_users: *earlier_users,
+        min_revision: *min_revision,
     })
 }
 
 fn exception_of(section: &OverrideSection, errors: &mut Errors) -> Option<Override> {
     let OverrideSection { rule, operation, by } = section;
     let Some(rule) = Rule::ALL.into_iter().find(|known| known.to_string() == *rule) else {
-        errors.add("spec.override.rule", format!("{rule} cannot be overridden, only I3, I13 and I17"));
+        errors.add("spec.override.rule", format!("{rule} cannot be overridden, only I3, I13, I17 and I25"));
         return None;
     };
     Some(Override { rule, operation: operation.clone(), by: by.clone() })

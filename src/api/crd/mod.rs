@@ -20,6 +20,7 @@ use quorate_core::federation::source::BootstrapSource;
 use quorate_core::federation::spec::{
     AdoptMode, BackupSpec, EtcdSettings, LeaderSpec, MaintenanceSpec, RestoreMode, Role, Survive, UpdateSpec,
 };
+use quorate_core::federation::standby::StandbySpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -96,6 +97,14 @@ pub struct FederatedEtcdSpec {
     /// Where the raft leader should be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderSpec>,
+    /// Settings for the cluster with the role `Standby`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbySpec>,
+    /// The cluster that was promoted last; `quorate promote` writes it. If that cluster has the role `Standby`, the roles
+    /// are exchanged: it has all voters, and the cluster that had them is the standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub primary: Option<String>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules::timers()), transform = rules::of_etcd)]
@@ -163,7 +172,8 @@ pub struct Cluster {
     )]
     pub lost_members: Option<Vec<String>>,
     /// `Tiebreaker`: this cluster or machine has one voter, which stores all data, serves no application, and leads only
-    /// while that keeps more sites writing. Absent: its voters serve applications.
+    /// while that keeps more sites writing. `Standby`: it has no voter, gets all changes within about a second, and can be
+    /// promoted. Absent: its voters serve applications.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<Role>,
     /// Settings for this cluster that replace those of `spec.kubernetes`, such as the storage class.
@@ -248,14 +258,19 @@ pub struct RestoreSection {
     /// Absent: they stay as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_users: Option<bool>,
+    /// The newest backup is not restored if it ends before this revision. `quorate promote` sets it to the revision on
+    /// which its statement of the loss rests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1), extend("format" = "int64"))]
+    pub min_revision: Option<u64>,
 }
 
-/// An exception by the operator: only I3, I13 and I17 can be overridden, for one operation.
+/// An exception by the operator: only I3, I13, I17 and I25 can be overridden, for one operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = rules::exception()))]
 pub struct OverrideSection {
-    /// The rule: I3, I13 or I17.
+    /// The rule: I3, I13, I17 or I25.
     #[schemars(length(max = 8))]
     pub rule: String,
     /// The operation as `quorate plan` prints it, for example `ReplaceDead/8e9e05c52164694d`.

@@ -38,15 +38,19 @@ pub(super) fn zones() -> Value {
     ])
 }
 
-/// What a tiebreaker cannot have.
+/// What a tiebreaker and a standby cannot have.
 pub(super) fn role() -> Value {
     json!([
         rule(
-            "!has(self.role) || !has(self.members) || self.members == 1",
+            "!has(self.role) || self.role != 'Standby' || !has(self.members) || self.members == 0",
+            "'the standby ' + self.name + ' has no voter until it is promoted; leave members out'",
+        ),
+        rule(
+            "!has(self.role) || self.role != 'Tiebreaker' || !has(self.members) || self.members == 1",
             "'the tiebreaker ' + self.name + ' has exactly one voter (rule I23); leave members out'",
         ),
         rule(
-            "!has(self.role) || !has(self.preferred) || !self.preferred",
+            "!has(self.role) || self.role != 'Tiebreaker' || !has(self.preferred) || !self.preferred",
             "'the tiebreaker ' + self.name + ' cannot be preferred (rule I23); prefer another cluster'",
         ),
     ])
@@ -181,7 +185,7 @@ pub(super) fn of_etcd(section: &mut Schema) {
 /// The override.
 pub(super) fn exception() -> Value {
     json!([
-        rule("self.rule in ['I3', 'I13', 'I17']", "self.rule + ' cannot be overridden, only I3, I13 and I17'"),
+        rule("self.rule in ['I3', 'I13', 'I17', 'I25']", "self.rule + ' cannot be overridden, only I3, I13, I17 and I25'"),
         {"rule": "size(self.operation) > 0 && size(self.by) > 0", "message": "operation and by must be given"},
     ])
 }
@@ -204,7 +208,8 @@ pub(super) fn object() -> Value {
 
 /// Rules for the spec as a whole: the number of voters, and references between its fields.
 pub(super) fn spec() -> Value {
-    let given = "self.clusters.map(c, has(c.members) ? c.members : has(c.role) ? 1 : 0).sum()";
+    let given =
+        "self.clusters.map(c, has(c.members) ? c.members : has(c.role) && c.role != 'Standby' ? 1 : 0).sum()";
     let open = "self.clusters.exists(c, !has(c.members) && !has(c.role))";
     let most = "(size(self.clusters) >= 5 ? 5 : 3)";
     let total = format!(
@@ -232,8 +237,12 @@ pub(super) fn spec() -> Value {
             "message": "the clusters' members add up to another number than the voters that spec.members asks for",
         },
         {
-            "rule": format!("{total} == 0 || {total} >= 2 * size(self.clusters.filter(c, has(c.role)))"),
+            "rule": format!("{total} == 0 || {total} >= 2 * size(self.clusters.filter(c, has(c.role) && c.role != 'Standby'))"),
             "message": "the tiebreakers alone are a majority, so the etcd could have a quorum and serve no application (rule I23); give more voters to clusters without a role",
+        },
+        {
+            "rule": "size(self.clusters.filter(c, has(c.role) && c.role == 'Standby')) <= 1",
+            "message": "only one cluster can be the standby",
         },
         {
             "rule": "!has(self.survive) || self.survive != 'Cluster' || size(self.clusters) > 2",

@@ -20,6 +20,8 @@ fn full() -> Value {
         "update": {"pause": true, "soakSeconds": 5, "allowDowngrade": true},
         "version": "3.6",
         "hibernate": false,
+        "primary": "east",
+        "standby": {"maxLossSeconds": 5},
         "leader": {"prefer": ["east"]},
         "maintenance": {"defragmentation": "Off", "windows": [{"start": "0 2 * * sat", "hours": 4, "timeZone": "Europe/Berlin"}]},
         "etcd": {
@@ -39,7 +41,7 @@ fn full() -> Value {
         },
         "restore": {
             "mode": "Snapshot", "confirm": "01234567-89ab-cdef-0123-456789abcdef/2", "lostSites": ["west"],
-            "revision": 7, "revisionEpoch": 1, "earlierUsers": true,
+            "revision": 7, "revisionEpoch": 1, "earlierUsers": true, "minRevision": 7,
         },
         "override": {"rule": "I3", "operation": "x", "by": "y"},
     })
@@ -165,7 +167,7 @@ fn cel_and_core_use_the_same_words() {
         "must not be empty; leave it out for one zone",
         " must be at least 5 x the heartbeat of ",
         " must be a minor or an exact version of ",
-        " cannot be overridden, only I3, I13 and I17",
+        " cannot be overridden, only I3, I13, I17 and I25",
         "operation and by must be given",
         "must have at least one voter",
         "; use an odd number",

@@ -14,6 +14,7 @@ use quorate_api::manifest::parse_each;
 use self::file::ManifestFile;
 pub(super) use self::file::{document, write as write_file};
 pub(super) use self::preview::{Preview, Restore};
+pub(super) use self::wait::stopped_promotion;
 use super::Outcome;
 use super::target::Target;
 use super::validate::{mistakes, read};
@@ -224,6 +225,9 @@ async fn write(preview: &Preview) -> Result<(), Failure> {
         for pod in pods {
             match restore {
                 Restore::Only(lines) => pod.set_restore(key, Some(lines), dry_run).await?,
+                Restore::Promotion(to, lines) => {
+                    pod.promote(key, to.as_ref(), lines.as_ref(), dry_run).await?;
+                }
                 _ if dry_run => {}
                 Restore::Applied => pod.apply(document, key.namespace.as_str()).await?,
                 Restore::Dropped => {

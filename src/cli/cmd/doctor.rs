@@ -162,8 +162,8 @@ fn verdict(findings: &[Finding]) -> String {
 fn ago(ms: Option<u64>) -> String {
     match ms {
         None => "never".to_owned(),
-        Some(ms) if ms < 1_000 => format!("{ms} ms"),
-        Some(ms) => format!("{} s", ms / 1000),
+        Some(ms) if ms < 1_000 => format!("{ms} ms ago"),
+        Some(ms) => format!("{} s ago", ms / 1000),
     }
 }
 
@@ -193,8 +193,8 @@ fn agents(agent: &SiteReport) -> String {
             (link.age_ms, link.rtt_us)
         };
         match rtt(us) {
-            rtt if rtt.is_empty() => format!("{} ago", ago(age)),
-            rtt => format!("{rtt}, {} ago", ago(age)),
+            rtt if rtt.is_empty() => ago(age),
+            rtt => format!("{rtt}, {}", ago(age)),
         }
     };
     let headings: Vec<String> = std::iter::once("AGENT REACHES".to_owned())
@@ -291,7 +291,7 @@ fn federation(report: &FederationReport) -> String {
             .collect();
         let cell = |from: &str, to: &str| match cells.iter().find(|cell| cell.from == from && cell.to == to) {
             Some(cell) if cell.up => {
-                format!("{}, {} ago", rtt(Some(u64::from(cell.rtt_us))), ago(cell.age_ms))
+                format!("{}, {}", rtt(Some(u64::from(cell.rtt_us))), ago(cell.age_ms))
             }
             Some(_) => "NO".to_owned(),
             None => String::new(),

@@ -26,7 +26,7 @@ Find a fault:
   explain    What a reason in the status means, and its remedy
 
 Set up:    mesh install, adopt, user, validate, demo
-Maintain:  upgrade, space, certs, diff, simulate, support-bundle
+Maintain:  upgrade, space, certs, promote, diff, simulate, support-bundle
 Any etcd:  snapshot";
 
 /// The help of the program, which is called by this name.

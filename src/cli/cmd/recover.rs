@@ -2,6 +2,7 @@
 
 mod document;
 mod preflight;
+pub(super) mod promote;
 mod rollback;
 #[cfg(test)]
 mod tests;
@@ -214,7 +215,8 @@ async fn settled_report(
         let sites: Vec<_> = sites.filter_map(|site| site.observation.as_deref()).collect();
         let is_open = !report.status.holds(ConditionType::Quorate)
             && surviving_majority(&report.status, &sites).is_some();
-        if !(after_loss && is_open) || clock.elapsed() > LOSS_NOTICED {
+        // An agent that has just started has not read its files yet.
+        if !(after_loss && is_open || report.status.conditions.is_empty()) || clock.elapsed() > LOSS_NOTICED {
             return Ok(report);
         }
         tokio::time::sleep(LOSS_NOTICED / 20).await;
@@ -261,7 +263,15 @@ fn candidates(status: &Status, earlier: &[Earlier], chosen: Option<Uid>) -> Resu
 impl Args {
     fn restore(&self, mode: RestoreMode, confirm: Confirmed) -> RestoreSpec {
         let lost_sites = (!self.lost_sites.is_empty()).then(|| self.lost_sites.clone());
-        RestoreSpec { mode, confirm, lost_sites, revision: None, revision_epoch: None, earlier_users: None }
+        RestoreSpec {
+            mode,
+            confirm,
+            lost_sites,
+            revision: None,
+            revision_epoch: None,
+            earlier_users: None,
+            min_revision: None,
+        }
     }
 }
 

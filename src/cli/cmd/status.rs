@@ -1,6 +1,7 @@
 //! `quorate status`.
 
 mod past;
+mod standby;
 
 use std::fmt::Write as _;
 use std::io::IsTerminal as _;
@@ -174,6 +175,9 @@ fn headline(status: &Status) -> String {
             }
             None => "HIBERNATING: the members are being stopped".to_owned(),
         },
+        Health::NotBootstrapped if status.standby.as_ref().is_some_and(|one| one.fork_revision.is_some()) => {
+            format!("SUPERSEDED: the standby was promoted, and no member runs at {}", status.observed_from)
+        }
         Health::NotBootstrapped if status.cluster_id.is_some() => {
             "UNKNOWN: no etcd member responds to any reachable agent".to_owned()
         }
@@ -247,9 +251,16 @@ fn missing(status: &Status) -> String {
 
 /// Faults that do not stop writes.
 fn dangers(status: &Status) -> String {
+    let is_proven = found(status, ConditionType::EpochConflict)
+        .is_some_and(|one| one.reason == Code::EpochConflict.name());
+    let conflict = if is_proven {
+        "; TWO ETCD CLUSTERS SERVE THIS FEDERATION"
+    } else {
+        "; THE OLD SITE MAY STILL ACCEPT WRITES"
+    };
     let words = [
         (ConditionType::DivergentData, "; DATA DIFFER BETWEEN MEMBERS"),
-        (ConditionType::EpochConflict, "; TWO ETCD CLUSTERS SERVE THIS FEDERATION"),
+        (ConditionType::EpochConflict, conflict),
         (ConditionType::DataLost, "; a member lost its data"),
     ];
     words.into_iter().filter(|(kind, _)| status.holds(*kind)).map(|(_, word)| word).collect()
@@ -337,6 +348,7 @@ pub fn detail(status: &Status, wide: bool) -> String {
     text.push_str(&tolerates(status));
     text.push_str(&past::leader(status, wide));
     text.push_str(&backup(status));
+    text.extend(status.standby.as_deref().map(|one| field("standby", &standby::line(one))));
     if let Some(message) = status.isolation.as_ref().and_then(|isolation| isolation.message.as_ref()) {
         text.push_str(&field("isolation", message));
     }

@@ -135,6 +135,12 @@ fn describe(manifest: &Manifest) -> String {
             "  note: the tiebreaker {site} serves no application, but stores all data; protect it like the other sites"
         );
     }
+    if let Some(site) = manifest.spec.standby() {
+        let _ = writeln!(
+            text,
+            "  note: the standby {site} has no voter, but gets all data; `quorate promote` gives it the voters"
+        );
+    }
     let _ = writeln!(text, "  digest {}\n", manifest.digest);
     text
 }

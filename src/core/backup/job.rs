@@ -3,6 +3,7 @@
 use super::staging::Stage;
 use super::{Schedule, Set, Wanted};
 use crate::federation::spec::BackupSpec;
+use crate::federation::standby::Promotion;
 use crate::id::{Digest, Epoch, Index, MemberId, Revision, SiteName, Slot, Term, Uid};
 
 /// How many sites have to hold a backup: the one that makes it, and two others. All sites get copies.
@@ -46,9 +47,29 @@ pub struct Assignment {
     pub survey: Option<Digest>,
     /// The best backup is to be put together from all copies, for the restore that starts this epoch.
     pub gather: Option<Epoch>,
+    /// The sites that take no part in that restore.
+    pub lost: Vec<SiteName>,
+    /// What a standby adds to the work.
+    pub duties: Option<Box<Duties>>,
+}
+
+/// The work in a federation with a standby (rules I24 to I26).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Duties {
+    /// The site that gets the tail. The others look for its promotion in the store.
+    pub standby: Option<SiteName>,
+    /// The promotion of the local site, which the store has to show.
+    pub announces: Option<Promotion>,
+    /// The stopped member whose last data are to be saved, and the revision at which the promoted site has left them.
+    pub saves: Option<(Slot, Revision)>,
 }
 
 impl Assignment {
+    /// The site that gets the tail.
+    pub fn standby(&self) -> Option<&SiteName> {
+        self.duties.as_ref()?.standby.as_ref()
+    }
+
     /// Whether a set is not copied, because it is readable and an encrypted one is about to replace it.
     pub fn withholds(&self, set: &Set) -> bool {
         matches!(self.role, Role::Save(_)) && set.head.keys.is_none() && !self.spec.recipients().is_empty()

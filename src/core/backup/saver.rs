@@ -156,6 +156,11 @@ impl Saver {
         self.full.text.as_ref().or(self.changes.text.as_ref())
     }
 
+    /// Whether a run of etcd was compared with the set, or has made it.
+    pub(super) fn has_proven(&self, run: super::Run) -> bool {
+        self.proven.is_some_and(|(proven, _)| proven == run)
+    }
+
     /// Since when there may be changes that no whole and verified set contains.
     pub(super) fn verified_until(&self, good: impl Fn(FileId) -> bool) -> Option<u64> {
         self.complete.into_iter().flatten().find(|(set, _)| good(*set)).map(|(_, ms)| ms)

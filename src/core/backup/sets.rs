@@ -3,12 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use crate::controller::DataHash;
 use crate::federation::member::Mark;
 use crate::id::{ClusterId, Digest, Epoch, FileId, MemberId, Revision};
 
 /// The state of etcd's users and roles. Enabling authentication does not raise the revision.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Auth {
     /// Whether clients have to authenticate.
     pub enabled: bool,

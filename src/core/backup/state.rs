@@ -6,7 +6,9 @@ use std::sync::Arc;
 use smol_str::SmolStr;
 
 use super::saver::Saver;
-use super::{Copies, MissingKey, Moving, Set, Sets, Staged, Survey, Wanted, Work, history};
+use super::tail::{Feed, Tail, Window};
+use super::{Copies, MissingKey, Moving, Run, Set, Sets, Staged, Survey, Wanted, Work, history};
+use crate::federation::standby::Promotion;
 use crate::id::{Epoch, FileId, Revision, SiteName, Uid};
 use crate::reason::{Code, Reason};
 
@@ -47,6 +49,50 @@ pub struct BackupState {
     pub stored: Option<Revision>,
     /// Why nothing is deleted in the store.
     pub unpruned: Option<SmolStr>,
+    /// What only a federation with a standby has.
+    standby: Option<Box<StandbyState>>,
+}
+
+/// The part of the state that rules I24 to I26 need.
+#[derive(Debug, Clone, Default)]
+pub struct StandbyState {
+    /// At the standby; none until it is read.
+    pub tail: Option<Tail>,
+    /// At the site that makes the backups.
+    pub feed: Feed,
+    /// The labels of the store were listed.
+    pub has_listed: bool,
+    /// The promotion that the last listing has shown.
+    pub announced: Option<Promotion>,
+    /// Whether the last data of a stopped member were saved, or why not.
+    pub late_writes: Option<Result<(), SmolStr>>,
+}
+
+/// What the controller needs of that.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StandbyFacts {
+    /// The standby that they are about. The job follows a change of the spec a moment later.
+    pub site: Option<SiteName>,
+    /// The loss window, if this site is the standby or supplies it.
+    pub window: Window,
+    /// Why the supply fails.
+    pub failure: Option<String>,
+    /// The newest state that a promotion here would start with.
+    pub reach: Option<(Epoch, Revision)>,
+    /// When the newest set that was restored here for a test was made, in seconds since 1970.
+    pub drilled_s: Option<u64>,
+    /// The labels of the store were listed.
+    pub has_listed: bool,
+    /// The promotion that the last listing has shown.
+    pub announced: Option<Promotion>,
+    /// Whether the last data of a stopped member were saved, or why not.
+    pub late_writes: Option<Result<(), SmolStr>>,
+    /// The wall clock, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// Free bytes for new members, if the host knows that beforehand.
+    pub room: Option<u64>,
+    /// The certificates of the local applications are not written yet.
+    pub lacks_credentials: bool,
 }
 
 /// So many full snapshots in a row outside the schedule are reported.
@@ -75,6 +121,7 @@ impl BackupState {
             missing_key: None,
             stored: None,
             unpruned: None,
+            standby: None,
         }
     }
 
@@ -98,6 +145,43 @@ impl BackupState {
         (self.stored, self.unpruned) = (None, None);
         self.problems.clear();
         self.standbys.clear();
+        if let Some(standby) = &mut self.standby {
+            (standby.feed, standby.late_writes) = (Feed::default(), None);
+        }
+    }
+
+    /// The part for a federation with a standby.
+    pub fn standby(&mut self) -> &mut StandbyState {
+        self.standby.get_or_insert_default()
+    }
+
+    /// The facts of that part; those of the host are left out.
+    pub fn standby_facts(&self, standby: Option<&SiteName>, now_ms: u64) -> StandbyFacts {
+        let is_standby = standby == Some(&self.site);
+        let Some(StandbyState { tail, feed, has_listed, announced, late_writes }) = self.standby.as_deref()
+        else {
+            return StandbyFacts::default();
+        };
+        let held = tail.as_ref().zip(self.sets.as_deref()).filter(|_| is_standby);
+        let sets = self.sets.iter().flat_map(|sets| sets.newest_first());
+        StandbyFacts {
+            window: held
+                .map_or_else(|| feed.window(now_ms), |(tail, sets)| tail.window(sets, now_ms.cast_signed())),
+            site: standby.cloned(),
+            failure: feed.failure.clone(),
+            reach: held.and_then(|(tail, sets)| tail.reach(sets)),
+            drilled_s: sets.filter(|set| set.verified).map(|set| set.head.file.made_s).max(),
+            has_listed: *has_listed,
+            announced: announced.clone(),
+            late_writes: late_writes.clone(),
+            ..StandbyFacts::default()
+        }
+    }
+
+    /// The last revision of the local backups of an epoch, if a run of etcd is known to continue them (rule I19).
+    pub fn continued_by(&self, run: Run, epoch: Epoch) -> Option<Revision> {
+        let set = self.sets.as_ref()?.current(epoch).filter(|_| self.divergence().is_none())?;
+        self.saver.has_proven(run).then(|| set.last().last)
     }
 
     /// The sets, once they are read.

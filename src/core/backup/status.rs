@@ -63,12 +63,18 @@ pub fn newest(view: &View) -> Option<&Copies> {
 
 /// Whether a reachable site has a whole set with everything up to a revision.
 pub fn restores(view: &View, revision: Revision) -> bool {
+    counted(view).any(|(site, _)| restores_at(view, site, revision))
+}
+
+/// The same for the files of one site.
+pub fn restores_at(view: &View, site: &SiteName, revision: Revision) -> bool {
     let newest = newest(view).map(|copies| &copies.chain);
     let diverged = reachable(view).any(|(_, copies)| copies.diverged());
     !diverged
         && restorable(view).is_ok()
-        && counted(view)
-            .any(|(_, copies)| !copies.partial && Some(&copies.chain) == newest && copies.last >= revision)
+        && counted(view).any(|(at, copies)| {
+            at == site && !copies.partial && Some(&copies.chain) == newest && copies.last >= revision
+        })
 }
 
 /// The sites that have read their files after a request, and hold a set with everything that etcd had then. `revision`

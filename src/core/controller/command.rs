@@ -175,6 +175,8 @@ pub enum Action {
     Archive(Slot, IncarnationId, &'static str),
     /// Stops the etcd of an incarnation, and reads its directory.
     Stop(Slot, IncarnationId),
+    /// The same, and it never starts again.
+    Fence(Slot, IncarnationId),
     /// Stops the supervisor of a slot, which keeps its address.
     Suspend(Slot),
     /// Stops the supervisor of a slot.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Controller;
-use crate::backup::Copies;
+use crate::backup::{Copies, StandbyFacts};
 use crate::federation::distance::Distance;
 use crate::federation::member::{IncarnationState, MemberReport};
 use crate::federation::observed::{MemberEndpoint, Placed};
@@ -85,6 +85,8 @@ pub struct Facts {
     pub backups_listed_ms: Option<u64>,
     /// The backups are labelled as those of a deleted federation.
     pub backups_labelled: bool,
+    /// The tail, the store and the host, in a federation with a standby.
+    pub standby: Option<Box<StandbyFacts>>,
 }
 
 /// A start of etcd that has read other CA roots than a rotation demands.

@@ -50,7 +50,7 @@ const RESTARTS: u8 = 16;
 
 /// One reconcile. Each step writes at most once; after a change of the record the list starts over, after a failed
 /// write it continues.
-const STEPS: [Step; 36] = [
+const STEPS: [Step; 37] = [
     // Take the results of what was started earlier.
     Step::Always(Controller::begin),
     Step::Always(Controller::end_task),
@@ -62,6 +62,7 @@ const STEPS: [Step; 36] = [
     Step::Always(Controller::update_participants),
     Step::Always(Controller::allocate_addresses),
     Step::Always(Controller::change_peer_urls),
+    Step::Recorded(Controller::follow_promotion),
     Step::Always(Controller::vouch_for_directories),
     Step::Always(Controller::restore_deleted_record),
     Step::Always(Controller::restore_deleted_marks),
@@ -398,6 +399,7 @@ impl Controller {
             && self.restarts.is_idle(self.last.reconciled_at)
             && !self.specs.wanting()
             && !self.awaits_roots()
+            && !self.has_standby()
             && !self.vouching.waits()
             && !self.repairing.watches(self.now)
             && !self.is_active()

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::federation::flags;
-use crate::federation::spec::{AdoptMode, BackupSpec, ClusterSpec, STORES, Spec, SpecError, Survive};
+use crate::federation::spec::{AdoptMode, BackupSpec, ClusterSpec, Role, STORES, Spec, SpecError, Survive};
+use crate::federation::standby::StandbySpec;
 use crate::id::{ObjectName, SiteName, Slot, ZoneName};
 
 /// More voters make every write slower and add little fault tolerance; etcd itself recommends at most 7.
@@ -43,6 +44,7 @@ pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
     let mut errors = Vec::new();
     names(spec, &mut errors);
     roles(spec, &mut errors);
+    standby(spec, &mut errors);
     timers(spec, &mut errors);
     settings(spec, &mut errors);
     version(spec, &mut errors);
@@ -58,6 +60,11 @@ pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
     for (cluster, share) in spec.clusters.iter().zip(&shares) {
         slots.extend((0..*share).map(|ordinal| slot(cluster, ordinal)));
     }
+    // A promotion must be possible whatever `survive` asks of the layout as it is written.
+    let written = slots.clone();
+    if let Some(promoted) = spec.promoted() {
+        slots = (0..).zip(&written).map(|(ordinal, _)| slot(promoted, ordinal)).collect();
+    }
     let Some(seed) = seed(spec, &slots) else {
         return Err(vec![error(
             "spec.clusters",
@@ -72,12 +79,12 @@ pub(super) fn of(spec: &Spec) -> Result<Layout, Vec<SpecError>> {
         return Err(vec![error("spec.adopt.mode", "Extend adds two voters, and the spec has only one")]);
     }
     slots.sort();
-    let survives = survives(&slots);
     if let Some(wanted) = spec.survive
-        && survives < Some(wanted)
+        && survives(&written) < Some(wanted)
     {
         return Err(vec![error("spec.survive", cannot_survive(wanted, spec.clusters.len(), slots.len()))]);
     }
+    let survives = survives(&slots);
     Ok(Layout { slots, survives, seed, allow_single_voter: spec.allow_single_voter.unwrap_or(false) })
 }
 
@@ -140,6 +147,34 @@ fn roles(spec: &Spec, errors: &mut Vec<SpecError>) {
     }
 }
 
+/// The role `Standby`, and the fields that belong to it.
+fn standby(spec: &Spec, errors: &mut Vec<SpecError>) {
+    let all = spec.clusters.iter().enumerate().filter(|(_, one)| one.is_standby());
+    for (count, (i, ClusterSpec { name, members, .. })) in all.enumerate() {
+        if count > 0 {
+            errors.push(error(format!("spec.clusters[{i}].role"), "only one cluster can be the standby"));
+        }
+        if members.is_some_and(|members| members != 0) {
+            let message = format!("the standby {name} has no voter until it is promoted; leave members out");
+            errors.push(error(format!("spec.clusters[{i}].members"), message));
+        }
+    }
+    if !spec.clusters.iter().any(ClusterSpec::is_standby) {
+        return;
+    }
+    let backup = spec.backup.as_ref();
+    if backup.is_some_and(|backup| backup.local_copies == Some(super::spec::LocalCopies::None)) {
+        errors.push(error("spec.backup.localCopies", "a standby needs its copy of the backups; use Newest"));
+    }
+    if spec.max_loss_s() < StandbySpec::LEAST_LOSS_S.into() {
+        let message = format!("must be at least {}", StandbySpec::LEAST_LOSS_S);
+        errors.push(error("spec.standby.maxLossSeconds", message));
+    }
+    if let Some(site) = spec.primary.as_ref().filter(|site| !spec.has_site(site)) {
+        errors.push(error("spec.primary", format!("{site:?} is not one of spec.clusters")));
+    }
+}
+
 fn timers(spec: &Spec, errors: &mut Vec<SpecError>) {
     let (heartbeat, election) = spec.timers();
     if heartbeat == 0 || election < heartbeat.saturating_mul(5) || election > 50_000 {
@@ -179,10 +214,10 @@ pub fn supported(version: &str) -> Result<(), String> {
 fn overrides(spec: &Spec, errors: &mut Vec<SpecError>) {
     use crate::reason::Rule;
     let Some(exception) = &spec.exception else { return };
-    if !matches!(exception.rule, Rule::I3 | Rule::I13 | Rule::I17) {
+    if !matches!(exception.rule, Rule::I3 | Rule::I13 | Rule::I17 | Rule::I25) {
         errors.push(error(
             "spec.override.rule",
-            format!("{} cannot be overridden, only I3, I13 and I17", exception.rule),
+            format!("{} cannot be overridden, only I3, I13, I17 and I25", exception.rule),
         ));
     }
     if exception.operation.is_empty() || exception.by.is_empty() {
@@ -281,7 +316,11 @@ fn adopt(spec: &Spec, errors: &mut Vec<SpecError>) {
 
 /// Voters per cluster, in the order of the spec.
 fn shares(spec: &Spec, errors: &mut Vec<SpecError>) -> Vec<u32> {
-    let own = |cluster: &ClusterSpec| if cluster.is_tiebreaker() { Some(1) } else { cluster.members };
+    let own = |cluster: &ClusterSpec| match cluster.role {
+        Some(Role::Tiebreaker) => Some(1),
+        Some(Role::Standby) => Some(0),
+        None => cluster.members,
+    };
     let explicit: Vec<Option<u32>> = spec.clusters.iter().map(own).collect();
     let given: u32 = explicit.iter().flatten().fold(0, |sum, n| sum.saturating_add(*n));
     let open = explicit.iter().filter(|share| share.is_none()).count();

@@ -15,6 +15,7 @@ pub mod quantity;
 pub mod seating;
 pub mod source;
 pub mod spec;
+pub mod standby;
 pub mod status;
 pub mod track;
 pub mod view;

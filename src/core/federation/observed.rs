@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 use crate::federation::copies::Copies;
 use crate::federation::hibernation::Hibernation;
 use crate::federation::member::{EtcdOptions, Health, IncarnationState, Left, Mark, Process, VolumeUse};
+use crate::federation::standby::StandbyReport;
 use crate::id::{
     ClusterId, Digest, Epoch, Generation, IncarnationId, Index, MemberId, PeerUrl, Revision, Seq, SiteName,
     Slot, Term, Uid,
@@ -557,6 +558,9 @@ pub struct SiteObservation {
     /// The clients that its members admit; none from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admission: Option<Box<Admission>>,
+    /// Its part in a federation with a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Box<StandbyReport>>,
 }
 
 /// A restore that the spec of a site requests.
@@ -710,6 +714,7 @@ impl SiteObservation {
             rejected: None,
             sponsoring: false,
             admission: None,
+            standby: None,
             sponsor: None,
         }
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::federation::layout::{self, Layout};
 use crate::federation::source::{BootstrapSource, EncryptionSpec};
+use crate::federation::standby::StandbySpec;
 use crate::id::{ClusterId, Confirmed, Digest, FederationKey, MemberId, SiteName, Uid, ZoneName};
 use crate::reason::Rule;
 
@@ -43,6 +44,12 @@ pub struct Spec {
     /// Where the raft leader should be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderSpec>,
+    /// Settings for the site with the role `Standby`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbySpec>,
+    /// The site that was promoted last. If it has the role `Standby`, it has all voters, and another site is the standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<SiteName>,
     /// Settings of etcd itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdSettings>,
@@ -90,17 +97,25 @@ pub struct ClusterSpec {
 }
 
 /// A special purpose of a site. `Tiebreaker`: it has one voter, which stores all data, serves no application, and leads
-/// only while that keeps more sites writing. Absent: its voters serve applications.
+/// only while that keeps more sites writing. `Standby`: it has no voter, gets all changes within about a second, and
+/// can be promoted. Absent: its voters serve applications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Role {
     /// Rule I23.
     Tiebreaker,
+    /// Rules I24 to I26.
+    Standby,
 }
 
 impl ClusterSpec {
     /// Whether its voter only completes a majority (rule I23).
     pub fn is_tiebreaker(&self) -> bool {
         self.role == Some(Role::Tiebreaker)
+    }
+
+    /// Whether it has the role `Standby`. See [`Spec::standby`] for the site that is the standby now.
+    pub fn is_standby(&self) -> bool {
+        self.role == Some(Role::Standby)
     }
 }
 
@@ -429,6 +444,9 @@ pub struct RestoreSpec {
     /// A rollback also takes users and roles back. Absent: they stay as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_users: Option<bool>,
+    /// The newest backup is not restored if it ends before this revision. `quorate promote` sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_revision: Option<u64>,
 }
 
 impl RestoreSpec {
@@ -449,7 +467,7 @@ pub enum RestoreMode {
     Empty,
 }
 
-/// An exception for one operation, decided by the operator. Only the rules I3, I13 and I17 can be overridden.
+/// An exception for one operation, decided by the operator. Only the rules I3, I13, I17 and I25 can be overridden.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Override {
@@ -527,9 +545,47 @@ impl Spec {
         self.clusters.iter().map(|cluster| &cluster.name)
     }
 
-    /// The sites with the role `Tiebreaker`.
+    /// The sites with the role `Tiebreaker`, unless a promoted standby has all voters.
     pub fn tiebreakers(&self) -> Vec<SiteName> {
-        self.clusters.iter().filter(|one| one.is_tiebreaker()).map(|one| one.name.clone()).collect()
+        let all = self.clusters.iter().filter(|one| one.is_tiebreaker() && self.promoted().is_none());
+        all.map(|one| one.name.clone()).collect()
+    }
+
+    /// The site with the role `Standby`, if `primary` has exchanged the roles.
+    pub fn promoted(&self) -> Option<&ClusterSpec> {
+        self.clusters.iter().find(|one| one.is_standby() && Some(&one.name) == self.primary.as_ref())
+    }
+
+    /// The site that is the standby now. After an exchange of the roles that is the preferred one among those that had
+    /// voters, or else the first of them by name.
+    pub fn standby(&self) -> Option<&SiteName> {
+        let found = if self.promoted().is_some() {
+            let former = self.clusters.iter().filter(|one| one.role.is_none() && one.members != Some(0));
+            former.min_by_key(|one| (one.preferred != Some(true), &one.name))
+        } else {
+            self.clusters.iter().find(|one| one.is_standby())
+        };
+        found.map(|one| &one.name)
+    }
+
+    /// The standby of a spec that says nothing about a promotion.
+    pub fn unpromoted(&self) -> Option<SiteName> {
+        self.standby().filter(|_| self.primary.is_none()).cloned()
+    }
+
+    /// The sites whose distances decide etcd's timers.
+    pub fn timed_sites(&self) -> Vec<SiteName> {
+        let is_near = |site: &&SiteName| match self.promoted() {
+            Some(promoted) => promoted.name == **site,
+            None => self.standby() != Some(*site),
+        };
+        self.sites().filter(is_near).cloned().collect()
+    }
+
+    /// The longest loss window with which the standby is ready, s.
+    pub fn max_loss_s(&self) -> u64 {
+        let given = self.standby.as_ref().and_then(|standby| standby.max_loss_seconds);
+        given.unwrap_or(StandbySpec::MAX_LOSS_S).into()
     }
 
     /// Whether the spec names a site.

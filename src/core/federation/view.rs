@@ -181,6 +181,12 @@ pub struct Desired {
     /// The sites whose voters serve no application (rule I23).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tiebreakers: Vec<SiteName>,
+    /// The site that is the standby now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<SiteName>,
+    /// The site with the role `Standby`, if it is promoted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted: Option<SiteName>,
     /// Whether a single voter is allowed.
     pub allow_single_voter: bool,
     /// Ids that the operator declared lost, from the local CR.
@@ -303,6 +309,9 @@ pub struct Pending {
     /// Its tiebreakers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tiebreakers: Vec<SiteName>,
+    /// Its standby, unless it names a primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unpromoted: Option<SiteName>,
     /// Whether it allows a single voter.
     pub allow_single_voter: bool,
     /// Its sites whose members are all declared lost: they are not counted.

@@ -13,6 +13,7 @@ use crate::federation::hibernation::Hibernated;
 use crate::federation::member::Incarnation;
 use crate::federation::observed::{MemberList, RecordSummary, Seeded};
 use crate::federation::spec::{Override, Spec};
+use crate::federation::standby::{Promoted, Superseded};
 use crate::id::{Digest, Epoch, FederationKey, Generation, MemberId, OpId, Seq, SiteName, Uid};
 use crate::intent::{HeldIntent, Intent, IntentKind, IntentState, LastChange, Resolution};
 use crate::reason::{Code, Reason};
@@ -87,6 +88,15 @@ pub struct Record {
     /// The number of voters in the last member list, while a recovery could not tell it from the spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<usize>,
+    /// This site was a standby, and has started a new etcd without the other sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted: Option<Box<Promoted>>,
+    /// The standby has done that without this site, whose members never run again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub superseded: Option<Box<Superseded>>,
+    /// The promotion of this site with this epoch never happens: the old etcd has worked since it was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lapsed: Option<Epoch>,
 }
 
 /// What an agent considers besides its record when it answers a proposal.
@@ -124,6 +134,9 @@ impl Record {
             hibernated: None,
             served: None,
             voters: None,
+            promoted: None,
+            superseded: None,
+            lapsed: None,
         }
     }
 

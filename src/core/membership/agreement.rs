@@ -1,7 +1,7 @@
 //! Which spec the sites agree on, counted over the CRs of the reachable sites (docs/internals/agreement.md).
 
 use crate::federation::view::{Desired, SiteView, View};
-use crate::id::Digest;
+use crate::id::{Digest, SiteName};
 use crate::membership::quorum::quorum;
 use crate::reason::Code;
 
@@ -15,6 +15,12 @@ pub fn held_by_quorum(view: &View) -> Option<Digest> {
     };
     let digests = view.sites.iter().filter_map(|site| view.reachable(&site.name)?.spec);
     digests.into_iter().find(|digest| held(*digest) >= need)
+}
+
+/// The promoted site, if the pending spec would make it the standby again only because it lacks `primary` (rule I25).
+/// Such a spec is never activated, and holds up no repair.
+pub fn dropped_promotion(desired: &Desired) -> Option<&SiteName> {
+    desired.pending.as_ref()?.unpromoted.as_ref().filter(|site| desired.promoted.as_ref() == Some(*site))
 }
 
 /// The first reachable site of the effective spec whose CR differs from that of most others, and how it differs. Of two

@@ -3,6 +3,7 @@
 
 mod model;
 
+use super::agreement;
 use crate::federation::change::Change::{AddLearner, Promote, Remove, UpdateUrl};
 use crate::federation::member::Process;
 use crate::federation::observed::SlotOffer;
@@ -75,7 +76,10 @@ pub fn next(view: &View, desired: &Desired) -> Decision {
         }
         Goal::Reached => match view.voters().find(|m| !m.liveness.alive()) {
             Some(m) => Decision::Wait(missing(view, m)),
-            None => planned_work(view, desired),
+            None => match agreement::dropped_promotion(desired) {
+                Some(site) => Decision::Refuse(Reason::new(Code::PromotionDropped).site(site)),
+                None => planned_work(view, desired),
+            },
         },
     }
 }
@@ -242,7 +246,7 @@ fn arithmetic_after(view: &View, kind: &StepKind) -> crate::membership::quorum::
 /// hold it (docs/internals/agreement.md). It comes first, since all other steps must follow the effective spec.
 fn activation(view: &View, desired: &Desired) -> Option<Decision> {
     if let Some(pending) = &desired.pending {
-        return Some(activate(view, desired, pending));
+        return agreement::dropped_promotion(desired).is_none().then(|| activate(view, desired, pending));
     }
     // Other timers alone must not block anything: without agreement they wait.
     let retimed = activate(view, desired, desired.retimed.as_ref()?);

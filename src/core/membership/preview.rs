@@ -66,6 +66,7 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
             sites,
             slots,
             tiebreakers,
+            unpromoted: spec.unpromoted(),
             allow_single_voter,
             lost_sites,
             timing,
@@ -135,7 +136,7 @@ pub fn not_bootstrapped(draft: Draft<'_>) -> (View, Desired) {
         certificates_good: true,
         incarnation: None,
         linked_ms: PROVEN_MS,
-        options: Some(options.clone()),
+        options: Some(options),
         moves_to: None,
         restart: false,
         admitted: false,
@@ -182,15 +183,23 @@ pub fn not_bootstrapped(draft: Draft<'_>) -> (View, Desired) {
         removed: Arc::default(),
         backing_off: Vec::new(),
     };
-    let desired = Desired {
+    let desired = first_desired(draft, &view);
+    (view, desired)
+}
+
+/// The desired state of the first generation.
+fn first_desired(Draft { spec, layout, .. }: Draft<'_>, view: &View) -> Desired {
+    Desired {
         generation: Generation(1),
-        slots: crate::adopt::desired(spec.adopt_mode(), &layout.slots, Some(&view)),
+        slots: crate::adopt::desired(spec.adopt_mode(), &layout.slots, Some(view)),
         allow_single_voter: layout.allow_single_voter,
         lost_members: Vec::new(),
         exception: None,
         adopts: spec.adopts().cloned(),
         adopt_mode: spec.adopt_mode(),
         tiebreakers: spec.tiebreakers(),
+        standby: spec.standby().cloned(),
+        promoted: None,
         max_backup_age_s: None,
         backup_every_s: None,
         pending: None,
@@ -199,12 +208,11 @@ pub fn not_bootstrapped(draft: Draft<'_>) -> (View, Desired) {
         leader: None,
         leader_cause: None,
         deadline_ms: 0,
-        options,
+        options: node::options(spec, None),
         restarting: None,
         update: Update::default(),
         maintenance: Maintenance::default(),
-    };
-    (view, desired)
+    }
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ impl Proposed<'_> {
         stopped_first(self)
     }
 
-    /// The operator may override I3, I13 and I17 for one operation.
+    /// The operator may override I3, I13, I17 and I25 for one operation.
     fn overridable(self, rule: Rule, verdict: Verdict) -> Verdict {
         if self.excuses(rule, &verdict) { Ok(()) } else { verdict }
     }

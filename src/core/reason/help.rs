@@ -331,6 +331,17 @@ impl Code {
             Self::OnlyTiebreakers => {
                 "it keeps the roles of the effective spec, and activates no other roles that would leave applications without a voter"
             }
+            Self::StandbyBehind | Self::StandbyUnfit => {
+                "the etcd serves as before, and the standby keeps being supplied"
+            }
+            Self::OldSiteWrites | Self::PromotionLapsed => {
+                "nothing is started until a person requests the promotion again"
+            }
+            Self::OldSiteUnconfirmed => "the new etcd serves, and the old site is told at the first contact",
+            Self::Superseded => "the last writes of the local members are saved, and their data are kept",
+            Self::PromotionDropped => {
+                "the voters stay at the promoted site, and the effective spec does not change"
+            }
             Self::DuplicateAgent => "the later agent is refused, and starts no member",
             Self::MemberLost => "it removes the member once a new one can take its place",
             Self::JoinBackoff => "it fills other slots first",
@@ -347,6 +358,13 @@ impl Code {
                 Some("earlier-backups")
             }
             Self::AlarmActive => Some("alarm"),
+            Self::StandbyBehind
+            | Self::StandbyUnfit
+            | Self::OldSiteWrites
+            | Self::OldSiteUnconfirmed
+            | Self::Superseded
+            | Self::PromotionLapsed
+            | Self::PromotionDropped => Some("standby"),
             Self::PromotionNotSettled => Some("promotion"),
             Self::QuorumLost
             | Self::EpochConflict
@@ -473,6 +491,10 @@ impl Code {
             | Self::AdoptPeerUnreachable
             | Self::SlowFailover
             | Self::RootsDiffer
+            | Self::StandbyBehind
+            | Self::StandbyUnfit
+            | Self::OldSiteWrites
+            | Self::OldSiteUnconfirmed
             | Self::SiteUntrusted => Topic::Mesh,
             Self::SpecMismatch
             | Self::SpecDrift
@@ -503,6 +525,9 @@ impl Code {
             | Self::SourceUnusable
             | Self::StoreUnreadable
             | Self::OnlyTiebreakers
+            | Self::Superseded
+            | Self::PromotionLapsed
+            | Self::PromotionDropped
             | Self::Retired => Topic::Spec,
             Self::IntentUnresolved
             | Self::UrlTooFresh

@@ -31,6 +31,9 @@ pub enum Rule {
     I21,
     I22,
     I23,
+    I24,
+    I25,
+    I26,
     I27,
     I28,
     I30,
@@ -38,7 +41,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule, in order.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 29] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -62,6 +65,9 @@ impl Rule {
         Self::I21,
         Self::I22,
         Self::I23,
+        Self::I24,
+        Self::I25,
+        Self::I26,
         Self::I27,
         Self::I28,
         Self::I30,
@@ -99,6 +105,11 @@ impl Rule {
             Self::I23 => {
                 "a tiebreaker has one voter, serves no application, and leads only if no other voter is as good"
             }
+            Self::I24 => "the loss window of a standby is never shown shorter than it is",
+            Self::I25 => {
+                "no standby is promoted beside an etcd that is known to work, and no promotion goes unnoticed"
+            }
+            Self::I26 => "the old sites stop when they learn of a promotion, and keep their last writes",
             Self::I27 => "leadership moves to a voter that has been strictly better for a while",
             Self::I28 => "a stuck etcd is restarted before a recovery is considered",
             Self::I30 => "no member is stopped for a restore before its replacement is proven",

@@ -125,6 +125,7 @@ fn gate(view: &View, desired: &Desired, first: &MemberView) -> Result<Move, Reas
     served::accepted(view)?;
     agreed(view, desired)?;
     view.voters().try_for_each(|m| installed(view, desired, m))?;
+    installed_at_standby(view, desired)?;
     let step = direction(view, desired)?.unwrap_or(Move::Restart(first.id));
     stable(view, desired)?;
     // Before the backup, which has to be recent only when the window opens.
@@ -192,6 +193,18 @@ fn installed(view: &View, desired: &Desired, m: &MemberView) -> Result<(), Reaso
         return Err(about(Code::VersionUnsafe, m).detail(why));
     }
     Ok(())
+}
+
+/// The standby gets a new program first: it has to read the backups of the new version. One that is unreachable holds
+/// up nothing, and is not ready anyway.
+fn installed_at_standby(view: &View, desired: &Desired) -> Result<(), Reason> {
+    let Some(standby) = desired.standby.as_ref().and_then(|site| view.reachable(site)) else { return Ok(()) };
+    let version = &desired.options.version;
+    let found = match standby.installed.as_ref().filter(|installed| installed.version == *version) {
+        Some(installed) => installed.found.clone().map(drop),
+        None => Err(Reason::new(Code::VersionUnchecked).detail(version.clone())),
+    };
+    found.map_err(|reason| reason.site(&standby.site))
 }
 
 /// Whether the data of all voters suit the program of the spec; else the move that makes them.

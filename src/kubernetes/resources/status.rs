@@ -199,8 +199,9 @@ impl StatusWriter {
         let degraded = [quorate_core::warning::condition(&published.status.warnings)];
         let next = |previous: Option<&FederatedEtcdStatus>| {
             let conditions = [published.status.conditions.as_slice(), &conditions, &degraded].concat();
+            let standby = published.status.standby.clone().map(|standby| Box::new(standby.steady()));
             FederatedEtcdStatus::new(
-                Status { conditions, ..published.status.clone() },
+                Status { conditions, standby, ..published.status.clone() },
                 observed.generation,
                 previous,
                 &now(),

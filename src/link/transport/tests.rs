@@ -75,6 +75,10 @@ impl Peer for Stub {
         Err(Status::unimplemented(""))
     }
 
+    async fn tail(&self, _: Request<Streaming<KeepPart>>) -> Result<Response<Document>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn drain(&self, _: Request<Document>) -> Result<Response<Document>, Status> {
         Err(Status::unimplemented(""))
     }

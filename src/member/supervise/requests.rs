@@ -239,11 +239,11 @@ impl Supervisor {
                 return Err(Refusal::Seeded(id));
             }
         }
-        if let Some(child) = archived.and_then(|_| self.take_child()) {
-            let status = child.stop_within(LAST_STOP_TIMEOUT).await;
-            tracing::info!(?status, "etcd stopped");
+        if archived.is_some() {
+            self.halt_for_good().await;
+        } else {
+            self.halt().await;
         }
-        self.halt().await;
         self.blocked = None;
         self.process = Process::Stopped;
         let Some(reason) = archived else {
@@ -274,6 +274,14 @@ impl Supervisor {
         Ok(())
     }
 
+    async fn halt_for_good(&mut self) {
+        if let Some(child) = self.take_child() {
+            let status = child.stop_within(LAST_STOP_TIMEOUT).await;
+            tracing::info!(?status, "etcd stopped");
+        }
+        self.halt().await;
+    }
+
     /// Records the last log entry beside the data. Without a readable log nothing is recorded.
     async fn note_end(&self) -> Result<(), Refusal> {
         let log = self.volume.wal();
@@ -300,7 +308,7 @@ impl Supervisor {
                 record.state = IncarnationState::Lost;
                 self.volume.write_incarnation(record)?;
             }
-            self.halt().await;
+            self.halt_for_good().await;
             self.process = Process::Fenced;
             self.dir = Some(self.examine().await?);
         }

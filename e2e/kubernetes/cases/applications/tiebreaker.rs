@@ -206,7 +206,7 @@ pub(super) fn losses(all: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measur
     .boxed_local()
 }
 
-pub(super) fn life_cycle(all: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
+pub(super) fn lifecycle(all: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
     async move {
         let mut sites = Sites::set_up(&all).boxed_local().await?;
         let writes = Writes::start(sites.clusters, MAIN).await?;

@@ -30,6 +30,8 @@ pub(in crate::cmd) enum Restore {
     Dropped,
     /// It is set, and nothing else of the object changes.
     Only(RestoreSpec),
+    /// It is set or removed together with `spec.primary`, and nothing else changes.
+    Promotion(Option<SiteName>, Option<RestoreSpec>),
 }
 
 /// What applying one `FederatedEtcd` would change.
@@ -140,7 +142,7 @@ impl Preview {
     }
 
     /// The reason why the plan cannot be completed.
-    pub(super) fn refusal(&self) -> Option<&Reason> {
+    pub(in crate::cmd) fn refusal(&self) -> Option<&Reason> {
         match &self.end {
             Decision::Refuse(reason) => Some(reason),
             Decision::Step(_) | Decision::Wait(_) | Decision::Done => None,
@@ -249,6 +251,9 @@ impl Preview {
                     ManifestFile::Clusters(pods) if pods.len() + self.machines.len() >= self.sites.len() =>
                         "",
                     ManifestFile::Clusters(_) => "   (name the contexts of all of them)",
+                    ManifestFile::New(_) | ManifestFile::Known(_)
+                        if matches!(self.restore, Restore::Promotion(..)) =>
+                        "   (run the same command there)",
                     ManifestFile::New(_) | ManifestFile::Known(_) =>
                         "   (`quorate apply -f FILE` there, the same bytes)",
                 }

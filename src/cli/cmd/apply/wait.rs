@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use quorate_core::condition::{ConditionType, Status};
 use quorate_core::id::Digest;
+use quorate_core::reason::Code;
 use quorate_link::clock::Clock;
 
-use super::preview::Preview;
+use super::preview::{Preview, Restore};
 use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
@@ -14,6 +15,9 @@ use crate::output::table::count;
 
 /// The status is polled this often; the agent answers from memory.
 const POLL: Duration = Duration::from_millis(500);
+
+/// By then the status is about the new lines of a promotion, not about earlier ones.
+const LINES_READ: Duration = Duration::from_secs(5);
 
 /// The progress of one federation.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,6 +46,9 @@ pub(super) fn progress(status: Option<&Status>, digest: Digest) -> Progress {
             status.generation
         ));
     }
+    if let Some(restore) = status.restore.as_ref().filter(|restore| restore.epoch > status.epoch.0) {
+        return Progress::Underway(restore.message.clone());
+    }
     let waits = status.reason.as_ref().map(ToString::to_string);
     if status.members.is_empty() {
         return Progress::Underway(waits.unwrap_or_else(|| "the first member is being started".to_owned()));
@@ -62,6 +69,14 @@ pub(super) fn progress(status: Option<&Status>, digest: Digest) -> Progress {
         (None, None) => status.decision.clone(),
     };
     Progress::Underway(format!("{voters}; {next}"))
+}
+
+/// Why a promotion does not happen until it is requested again, with the message.
+pub(in crate::cmd) fn stopped_promotion(status: &Status) -> Option<(Code, &str)> {
+    let ready = status.conditions.iter().find(|found| found.kind == ConditionType::StandbyReady)?;
+    let code =
+        Code::find(&ready.reason).filter(|code| matches!(code, Code::OldSiteWrites | Code::PromotionLapsed));
+    Some((code?, &ready.message))
 }
 
 /// What the operator has to do at a machine that lacks the file, unless that is down.
@@ -95,6 +110,14 @@ pub(super) async fn all(
                 Err(failure) if clock.elapsed() < timeout && failure.exit == Exit::Unreachable => None,
                 Err(failure) => return Err(failure),
             };
+            let is_promotion = matches!(&preview.restore, Restore::Promotion(_, Some(lines)) if status.as_ref().is_some_and(|status| lines.confirm.epoch > status.epoch));
+            if let Some((code, message)) = status
+                .as_ref()
+                .and_then(stopped_promotion)
+                .filter(|_| is_promotion && clock.elapsed() > LINES_READ)
+            {
+                return Err(Failure::message(Exit::Unsafe, message.to_owned()).hint(code.remedy()));
+            }
             let at_machine = status.as_ref().and_then(|status| awaited_machine(status, preview));
             match at_machine.map_or_else(|| progress(status.as_ref(), preview.digest), Progress::Underway) {
                 Progress::Done(how) => {

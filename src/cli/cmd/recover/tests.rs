@@ -17,6 +17,7 @@ fn restore(confirm: &str) -> RestoreSpec {
         revision: None,
         revision_epoch: None,
         earlier_users: None,
+        min_revision: None,
     }
 }
 
@@ -25,21 +26,15 @@ fn the_lines_go_into_the_text_of_an_operator() {
     let first = restore("6f0c8d1e-0000-4000-8000-000000000001/2");
     let head = "# ours\napiVersion: quorate.dev/v1alpha1\nkind: FederatedEtcd\nmetadata: {name: main, namespace: etcd}\n";
     let spec = "    # three of them\n    clusters: [{name: east}, {name: north}, {name: west}]\n    version: \"3.6\"\n";
-    let text = document::inserted(&format!("{head}spec:\n{spec}"), &first, None).unwrap();
+    let text = inserted(&format!("{head}spec:\n{spec}"), &first).unwrap();
     let lines = "    restore:\n      mode: Survivors\n      confirm: 6f0c8d1e-0000-4000-8000-000000000001/2\n      lostSites: [north]\n";
     assert_eq!(text, format!("{head}spec:\n{lines}{spec}"));
     // A second recovery replaces the lines of the first.
     let second = restore("6f0c8d1e-0000-4000-8000-000000000001/3");
-    assert_eq!(document::inserted(&text, &second, None).unwrap(), text.replace("01/2", "01/3"));
+    assert_eq!(inserted(&text, &second).unwrap(), text.replace("01/2", "01/3"));
     let windows = |text: &str| text.replace('\n', "\r\n");
-    assert_eq!(
-        document::inserted(&windows(&format!("{head}spec:\n{spec}")), &first, None).unwrap(),
-        windows(&text)
-    );
-    assert_eq!(
-        document::inserted(&format!("{head}spec: {{clusters: [{{name: east}}]}}\n"), &first, None),
-        None
-    );
+    assert_eq!(inserted(&windows(&format!("{head}spec:\n{spec}")), &first).unwrap(), windows(&text));
+    assert_eq!(inserted(&format!("{head}spec: {{clusters: [{{name: east}}]}}\n"), &first), None);
 }
 
 fn west(saved: Option<i64>) -> SiteObservation {
@@ -137,4 +132,26 @@ fn without_a_record_the_newest_backups_of_the_name_are_restored() {
     assert_eq!(candidates(&new, &shared, Some(Uid(4))).unwrap(), shared[3..]);
     let loss = Loss::of(&new, &[], &candidates(&new, &shared, None).unwrap(), None).unwrap();
     assert_eq!((loss.mode, loss.confirm.uid.0, loss.confirm.epoch), (RestoreMode::Snapshot, 2, Epoch(4)));
+}
+
+fn inserted(text: &str, restore: &RestoreSpec) -> Option<String> {
+    document::Edit { restore: Some(restore), ..document::Edit::default() }.applied_to(text)
+}
+
+#[test]
+fn a_planned_promotion_replaces_the_primary_and_drops_a_finished_restore() {
+    let head = "apiVersion: quorate.dev/v1alpha1\nkind: FederatedEtcd\nmetadata: {name: main}\nspec:\n";
+    let rest = "  # Two sites.\n  clusters: [{name: east}, {name: west, role: Standby}]\n";
+    let restore =
+        "  restore: {mode: Snapshot, confirm: 00000000-0000-4000-8000-000000000001/2, lostSites: [east]}\n";
+    let east = SiteName::new("east").unwrap();
+    let east = Some(east);
+    let edit = document::Edit { primary: Some(&east), ..document::Edit::default() };
+    let text = edit.applied_to(&format!("{head}  primary: west\n{restore}{rest}"));
+    assert_eq!(text.unwrap(), format!("{head}  primary: \"east\"\n{rest}"));
+    let withdrawn = document::Edit { primary: Some(&None), ..document::Edit::default() };
+    assert_eq!(
+        withdrawn.applied_to(&format!("{head}  primary: west\n{restore}{rest}")).unwrap(),
+        format!("{head}{rest}")
+    );
 }

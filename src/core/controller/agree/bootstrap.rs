@@ -131,7 +131,7 @@ impl Controller {
         let patient = |since| now.saturating_sub(since) < ballot::MEASURING_MS;
         let measuring = self.ballot.measuring_since.is_none_or(patient);
         let situation = Situation { measuring, ..own.situation(&me, &record, &observations) };
-        let next = ballot::next(situation);
+        let next = self.promotion_waits().map_or_else(|| ballot::next(situation), BallotMove::Wait);
         if matches!(&next, BallotMove::Wait(reason) if reason.code == Code::MeasuringDistance) {
             self.ballot.measuring_since.get_or_insert(now);
         }
@@ -205,7 +205,7 @@ impl Controller {
     }
 
     /// Permanently stops a local member of the old epoch; its directory is archived later.
-    fn fence(&mut self) {
+    pub(super) fn fence(&mut self) {
         let alive =
             |i: &&Incarnation| (IncarnationState::Added..IncarnationState::Removed).contains(&i.state);
         let Some(i) = self.record.incarnations.iter().find(alive) else { return self.archive_lost() };

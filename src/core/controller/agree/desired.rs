@@ -220,6 +220,8 @@ impl Controller {
             adopts: effective.spec.adopts().cloned(),
             adopt_mode: effective.spec.adopt_mode(),
             tiebreakers: effective.spec.tiebreakers(),
+            standby: effective.spec.standby().cloned(),
+            promoted: effective.spec.promoted().map(|one| one.name.clone()),
             max_backup_age_s: self.max_backup_age_s(&effective.spec),
             backup_every_s: self
                 .settings
@@ -243,7 +245,7 @@ impl Controller {
     fn note_distance(&mut self) {
         let leads = self.view().is_some_and(|view| view.own_leads);
         let effective = self.record.effective.as_ref().filter(|e| leads && timing::is_auto(&e.spec));
-        let measured = effective.and_then(|e| self.measured(&e.spec.sites().cloned().collect::<Vec<_>>()));
+        let measured = effective.and_then(|e| self.measured(&e.spec.timed_sites()));
         let current = self.record.timing().unwrap_or_default();
         let (now, after) = (self.now, self.settings.placement_after_ms);
         self.last.retimed = self.last.steady.note(now, after, current, measured);
@@ -258,6 +260,7 @@ impl Controller {
             digest: effective.digest,
             sites: effective.spec.sites().cloned().collect(),
             tiebreakers: effective.spec.tiebreakers(),
+            unpromoted: effective.spec.unpromoted(),
             slots: layout.slots.clone(),
             allow_single_voter: layout.allow_single_voter,
             lost_sites: Vec::new(),

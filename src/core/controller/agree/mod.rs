@@ -15,3 +15,4 @@ mod restore;
 pub(super) mod restore_deleted;
 pub(super) mod rounds;
 pub(super) mod specs;
+mod standby;

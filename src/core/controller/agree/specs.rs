@@ -71,7 +71,7 @@ impl Controller {
         let sites: Vec<SiteName> = spec.sites().cloned().collect();
         let lost_sites = sites.iter().filter(lost).cloned().collect();
         let effective = self.record.effective.as_ref()?;
-        let timing = timing::at_activation(effective.timing, self.measured(&sites));
+        let timing = timing::at_activation(effective.timing, self.measured(&spec.timed_sites()));
         let Layout { slots, allow_single_voter, .. } = spec.layout().ok()?;
         let slots = self.seated(&slots);
         let cluster = self.record.seeded.map(|seeded| seeded.cluster);
@@ -83,6 +83,7 @@ impl Controller {
             sites,
             slots,
             tiebreakers,
+            unpromoted: spec.unpromoted(),
             allow_single_voter,
             lost_sites,
             timing,

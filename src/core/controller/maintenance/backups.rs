@@ -43,7 +43,7 @@ pub(crate) struct Assigned {
 impl Controller {
     /// The restore that the local spec requests.
     fn requested_restore(&self) -> Option<&RestoreSpec> {
-        recovery::wanted(&self.record, &self.local_spec.as_ref()?.spec)
+        recovery::wanted(&self.record, &self.local_spec.as_ref()?.spec).filter(|_| !self.has_lapsed())
     }
 
     /// The federation whose backups this site keeps, and the highest epoch of them. A site without a record takes part
@@ -180,8 +180,8 @@ impl Controller {
         let own = self.local_spec.as_ref().filter(|_| !self.at_rest());
         // After the loss of the quorum `quorate recover` shows what the store has.
         let lost = |i: &Incarnation| i.state == IncarnationState::Lost && i.epoch == self.record.epoch;
-        let lost =
-            view.is_some_and(|view| view.leader.is_none()) && self.record.incarnations.iter().any(lost);
+        let lost = view.is_some_and(|view| view.leader.is_none())
+            && (self.is_standby() || self.record.incarnations.iter().any(lost));
         let survey =
             own.filter(|_| self.record.seeded.is_none() || restore.is_some() || lost).map(|own| own.digest);
         let effective = self.record.effective.as_ref().map(|effective| &effective.spec);
@@ -195,7 +195,11 @@ impl Controller {
             others: spec.iter().flat_map(|spec| spec.sites().filter(other).cloned()).collect(),
             spec: spec.and_then(|spec| spec.backup.clone()).unwrap_or_default(),
             survey,
-            gather: restore.filter(|restore| restore.takes_newest()).map(|restore| restore.confirm.epoch),
+            gather: restore
+                .filter(|restore| restore.takes_newest() && self.promotion_waits().is_none())
+                .map(|restore| restore.confirm.epoch),
+            lost: restore.and_then(|restore| restore.lost_sites.clone()).unwrap_or_default(),
+            duties: self.standby_duties(),
         }
     }
 

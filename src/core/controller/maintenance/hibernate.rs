@@ -83,7 +83,7 @@ impl Controller {
             .filter(|_| wanted && !hibernated)
             .and_then(|view| Some((view, self.desired()?)));
         match (wanted, hibernated, known) {
-            _ if self.at_rest() => {}
+            _ if self.at_rest() || self.record.superseded.is_some() => {}
             (false, true, _) => {
                 let next = Record { hibernated: None, ..Record::clone(&self.record) };
                 self.write(Change::record(next).event("Waking", "members start on their data".to_owned()));

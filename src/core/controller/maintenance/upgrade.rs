@@ -17,6 +17,8 @@ use crate::{node, served};
 
 /// Time between two runs of the new program: the operator may install it meanwhile, or replace it.
 const INSPECT_MS: u64 = 5_000;
+/// The same at a standby whose program has run.
+const STANDBY_INSPECT_MS: u64 = 60_000;
 /// Time between two calls that enable or cancel a downgrade: meanwhile the members report its effect.
 const DOWNGRADE_MS: u64 = 5_000;
 
@@ -43,6 +45,8 @@ pub(crate) struct Updating {
     stable: Option<(u64, usize)>,
     pub(crate) installed: Option<Box<Installed>>,
     inspect_at: u64,
+    /// When a standby has run its program last. That is no change under way.
+    standby_inspected: Option<u64>,
     /// The version that an operator has asked about here, and until when that holds.
     asked: Option<(SmolStr, u64)>,
     downgrade_at: u64,
@@ -107,7 +111,10 @@ impl Controller {
         let due = next.is_some() || self.facts.reports.iter().any(strays);
         let asked = self.asked(view);
         let restores = self.version_to_prove();
-        self.inspect(restores.as_ref().or_else(|| due.then_some(version)).or(asked.as_ref()));
+        match restores.as_ref().or_else(|| due.then_some(version)).or(asked.as_ref()) {
+            None if self.is_standby() => self.inspect_at_standby(version),
+            version => self.inspect(version),
+        }
         self.take_back(view, desired);
         self.announce(view, desired);
         self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow));
@@ -185,6 +192,18 @@ impl Controller {
         };
         if self.now >= self.updating.inspect_at {
             self.updating.inspect_at = self.now + INSPECT_MS;
+            self.commands.push(Command::Inspect(version.clone()));
+        }
+    }
+
+    fn inspect_at_standby(&mut self, version: &SmolStr) {
+        let Updating { installed, inspect_at, standby_inspected, .. } = &mut self.updating;
+        let has_run =
+            installed.as_ref().is_some_and(|one| one.version == *version && one.found.is_ok() && !one.asks);
+        let pause_ms = if has_run { STANDBY_INSPECT_MS } else { INSPECT_MS };
+        *inspect_at = 0;
+        if standby_inspected.is_none_or(|at| self.now.saturating_sub(at) >= pause_ms) {
+            *standby_inspected = Some(self.now);
             self.commands.push(Command::Inspect(version.clone()));
         }
     }

@@ -119,6 +119,7 @@ impl Controller {
                 self.grant(*grant);
             }
             LocalAction::Archive(id, reason) => self.archive(id, reason),
+            LocalAction::Fence(slot, id) => self.act(OnSuccess::Other("fence"), Action::Fence(slot, id)),
             LocalAction::Archived(id) => {
                 let slot = self.record.incarnation(id).map(|i| &i.slot);
                 let report = self.facts.reports.iter().find(|report| Some(&report.slot) == slot);
@@ -168,8 +169,11 @@ impl Controller {
             let i = self.record.incarnation(report.incarnation.as_ref()?.id)?;
             let lost = i.state == IncarnationState::Lost || matches!(report.process, Process::Quarantined(_));
             let tried = self.local.resumes.get(&i.id).is_some_and(|tries| *tries >= RESUMES);
-            (lost && !tried && returned::may_resume(&self.record, i, report, self.known_mark(i)))
-                .then_some(i.id)
+            (lost
+                && !tried
+                && self.record.superseded.is_none()
+                && returned::may_resume(&self.record, i, report, self.known_mark(i)))
+            .then_some(i.id)
         };
         self.facts.reports.iter().filter_map(resumes).collect()
     }
@@ -231,6 +235,7 @@ impl Controller {
             list,
             settled: self.settled(),
             may_seed: self.ballot.may_seed,
+            keeps_directories: self.keeps_directories(),
             surviving: &self.surviving(),
             reports: &reports,
             returned: &self.returned(),

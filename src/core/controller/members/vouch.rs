@@ -10,6 +10,9 @@ use crate::id::Slot;
 /// How long to wait for the first observations of other sites after a supervisor has asked; it waits for twice as long.
 const OBSERVATIONS_TIMEOUT_MS: u64 = 1_000;
 
+/// The same beside a standby, which is far away and may have been promoted (rule I26).
+const STANDBY_TIMEOUT_MS: u64 = 1_800;
+
 /// The requests of supervisors.
 #[derive(Debug, Default)]
 pub(crate) struct Vouching(BTreeMap<Slot, PendingVouch>);
@@ -43,16 +46,19 @@ impl Controller {
     /// Answers the supervisors that ask, once every other site has sent an observation or timed out. Needs no record.
     pub(crate) fn vouch_for_directories(&mut self) {
         let now = self.now;
-        let reports: Vec<_> = self.facts.reports.iter().filter(|report| report.asks).collect();
+        let (has_standby, may_start) = (self.has_standby(), self.record.superseded.is_none());
+        let timeout_ms = if has_standby { STANDBY_TIMEOUT_MS } else { OBSERVATIONS_TIMEOUT_MS };
+        let reports: Vec<_> = self.facts.reports.iter().filter(|report| report.asks && may_start).collect();
         self.vouching.0.retain(|slot, _| reports.iter().any(|report| report.slot == *slot));
         let read = self.settings.backups.is_none() || self.facts.backups_listed_ms.is_some();
         let all = !reports.is_empty()
             && read
+            && !(has_standby && self.awaits_store())
             && self.others().iter().all(|site| self.tracker.observation(site).is_some());
         for report in reports {
             let Some(asked) = self.vouching.asked(report, now) else { continue };
             let Some(there) = &report.incarnation else { continue };
-            if !all && now.saturating_sub(asked.since) < OBSERVATIONS_TIMEOUT_MS {
+            if !all && now.saturating_sub(asked.since) < timeout_ms {
                 continue;
             }
             asked.answered = true;

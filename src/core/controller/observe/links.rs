@@ -189,9 +189,18 @@ impl Controller {
         MemberList::new(reported.filter_map(listed).collect())
     }
 
+    /// Whether the peer ports of most members have just answered a probe.
+    pub(crate) fn majority_answers(&self) -> bool {
+        let rows = &self.observer.links.listed;
+        let answers = |row: &&Row| {
+            row.misses == 0 && row.probed_at.is_some_and(|at| self.now <= at + ACTIVE_MS + LIMIT_MS)
+        };
+        2 * rows.values().filter(answers).count() > rows.len()
+    }
+
     pub(super) fn probe(&mut self) {
-        let period = if self.is_active() { ACTIVE_MS } else { IDLE_MS };
         let (list, is_lost) = (self.probed_list(), self.view().is_some_and(|view| !view.has_quorum()));
+        let period = if self.is_active() || is_lost && self.is_standby() { ACTIVE_MS } else { IDLE_MS };
         self.observer.links.listed.retain(|id, _| list.get(*id).is_some());
         for member in list.iter() {
             let Some(target) = self.target(member) else { continue };

@@ -223,7 +223,11 @@ impl Controller {
             paused: self.local_spec.as_ref().is_some_and(|own| own.paused),
             record: self.summary(),
             members: self.local_members(),
-            offers: self.layout().filter(|_| blocked_by.is_none()).map(offers).unwrap_or_default(),
+            offers: self
+                .layout()
+                .filter(|_| blocked_by.is_none() && self.record.superseded.is_none())
+                .map(offers)
+                .unwrap_or_default(),
             links: self.links(),
             peers: self.peer_links(),
             reached: self.observer.links.reached(self.now),
@@ -253,8 +257,12 @@ impl Controller {
             sponsoring: !self.facts.roots.peers.is_empty(),
             sponsor: self.sponsor().cloned(),
             admission: self.admission(),
+            standby: None,
         };
         own.backup = self.published_backups(&own);
+        if self.has_standby() {
+            own.standby = self.standby_report(&own);
+        }
         own
     }
 

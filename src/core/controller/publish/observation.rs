@@ -132,6 +132,7 @@ impl Controller {
         if self.view().is_none_or(|view| view.list.is_some())
             || self.hibernation().is_some()
             || self.missing.is_some()
+            || self.record.superseded.is_some()
         {
             return false;
         }
@@ -144,11 +145,13 @@ impl Controller {
 
     /// The current state for users. `clients` are the client URLs of all members, as a local member listed them last.
     pub fn published(&self, events: Events, clients: &[(MemberId, String)]) -> Published {
-        let desired = self.desired();
+        let (desired, superseded) = (self.desired(), self.superseded());
         let status = if self.record.departed() {
             status::retired(&self.names, &self.record)
         } else if self.record.deleted {
             status::deleted(&self.names, &self.record)
+        } else if let Some(reason) = &superseded {
+            status::superseded(&self.names, &self.record, self.view(), reason)
         } else if self.hibernation().is_some() {
             status::hibernating(&self.names, &self.record, self.view().zip(desired.as_ref()))
         } else if let Some((view, desired)) = self.last.view.as_ref().zip(desired.as_ref()) {
@@ -183,7 +186,9 @@ impl Controller {
         let (spec, observations) =
             (self.local_spec.as_ref().map(|own| &*own.spec), self.tracker.observations(self.now));
         let known = Known { record: &self.record, spec, observations: &observations };
-        let status = if self.at_rest() { status } else { known.added_to(status) };
+        let status =
+            if self.at_rest() || superseded.is_some() && !restores { status } else { known.added_to(status) };
+        let status = self.with_standby(status, &observations);
         let unknown =
             self.others().into_iter().find(|site| !self.facts.mesh.iter().any(|(peer, _)| peer == site));
         let status = match unknown {
@@ -204,7 +209,8 @@ impl Controller {
             (Some(view), Some(desired)) => endpoints(view, desired, clients),
             _ => Vec::new(),
         };
-        let running = self.view().filter(|_| !self.at_rest() && self.hibernation().is_none());
+        let running =
+            self.view().filter(|_| !self.at_rest() && self.hibernation().is_none() && superseded.is_none());
         let isolation = running.and_then(isolation::status).map(Box::new);
         let authentication = running.and_then(isolation::authentication);
         let seen = running.map(witness::seen);

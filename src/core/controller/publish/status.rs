@@ -107,6 +107,9 @@ pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, 
     let sealed = known.and_then(|(view, desired)| {
         hibernation::sealed(&hibernation::stopped(view), desired.slots.len())
             .filter(|seal| backup::restores(view, *seal))
+            .filter(|seal| {
+                desired.standby.as_ref().is_none_or(|site| backup::status::restores_at(view, site, *seal))
+            })
     });
     let hibernated = record.hibernated.as_ref().map(|hibernated| HibernatedStatus {
         since: hibernated.since_s,
@@ -134,7 +137,15 @@ fn sites(view: &View) -> Vec<SiteStatus> {
 
 /// No member runs here, and none should.
 fn at_rest(names: &Names, record: &Record, code: Code) -> Status {
-    let reason = Reason::new(code).site(&names.site);
+    stopped(names, record, &Reason::new(code).site(&names.site))
+}
+
+/// A site whose members are stopped, because the standby was promoted without it.
+pub(super) fn superseded(names: &Names, record: &Record, view: Option<&View>, reason: &Reason) -> Status {
+    Status { sites: view.map(sites).unwrap_or_default(), ..stopped(names, record, reason) }
+}
+
+fn stopped(names: &Names, record: &Record, reason: &Reason) -> Status {
     let condition = |kind, status| Condition::new(kind, status, reason.code.name(), reason.to_string());
     Status {
         conditions: vec![

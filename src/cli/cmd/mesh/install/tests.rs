@@ -283,7 +283,7 @@ fn an_upgrade_waits_for_each_voter_that_was_alive_before() {
 
 /// Old connections may outlive the address, and end with the first restart.
 #[test]
-fn an_upgrade_does_not_wait_for_what_a_moved_cluster_cannot_hear() {
+fn an_upgrade_does_not_wait_for_what_a_moved_cluster_cannot_receive() {
     use quorate_core::report::{PeerReport, SiteReport};
     let mut sites: Vec<_> = mesh(&[]).iter().map(installed).collect();
     let at_west = |age_ms: u64, alive: usize| {
