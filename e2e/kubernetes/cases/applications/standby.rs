@@ -3,10 +3,13 @@
 use anyhow::{Result, ensure};
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_harness::page::{self, Runner};
+use quorate_link::clock::Clock;
+use serde_json::Value;
 
 use super::{Applications, HEALED};
 use crate::application;
 use crate::case::Measured;
+use crate::cluster::namespace;
 use crate::cluster::{Cluster, until};
 use crate::mesh::{self, MAIN};
 use crate::terminal::{Terminal, own};
@@ -51,6 +54,16 @@ pub(super) fn case(all: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured
         let measured = applications.end(result).await?;
 
         application::put(east, MAIN, "before").await?;
+        // A promotion keeps the writes from before the time that the standby shows.
+        let written_ms = Clock::unix_millis();
+        until("a window that begins after the write", HEALED, async || {
+            let path = format!("/v1/federations/{}/{MAIN}", namespace());
+            let answer = west.quorate(&["ask", &path, "--context", &west.name]).await?;
+            // The first line is the code of the answer.
+            let status: Value = serde_json::from_str(answer.split_once('\n').unwrap_or_default().1)?;
+            Ok(status["standby"]["syncedAtMs"].as_u64().filter(|ms| *ms > written_ms))
+        })
+        .await?;
         follow(&terminal, "Check the result").await?;
         east.script("cut", &["west"]).await?;
         let promoted = until("the promotion", HEALED, async || {
