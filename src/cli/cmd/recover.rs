@@ -150,7 +150,7 @@ pub(super) async fn run(args: Args) -> Outcome {
             revision: Some(rollback.revision),
             revision_epoch: Some(rollback.epoch),
             earlier_users: args.earlier_users.then_some(true),
-            ..args.restore(RestoreMode::Snapshot, confirm)
+            ..RestoreSpec::new(RestoreMode::Snapshot, confirm, &args.lost_sites)
         };
         let text = rollback.text(status, &args.when, &restore, client.pod().is_none());
         (restore, text, json!({"rollback": rollback}), rollback.needs)
@@ -260,21 +260,6 @@ fn candidates(status: &Status, earlier: &[Earlier], chosen: Option<Uid>) -> Resu
     Err(Failure::message(Exit::Unsafe, text).hint(hint))
 }
 
-impl Args {
-    fn restore(&self, mode: RestoreMode, confirm: Confirmed) -> RestoreSpec {
-        let lost_sites = (!self.lost_sites.is_empty()).then(|| self.lost_sites.clone());
-        RestoreSpec {
-            mode,
-            confirm,
-            lost_sites,
-            revision: None,
-            revision_epoch: None,
-            earlier_users: None,
-            min_revision: None,
-        }
-    }
-}
-
 /// The restore of the most recent data, with the loss as text and as JSON.
 fn after_disaster(args: &Args, report: &FederationReport) -> Result<(RestoreSpec, String, Value), Failure> {
     let sites = report.view.iter().flat_map(|view| &view.sites);
@@ -295,7 +280,11 @@ fn after_disaster(args: &Args, report: &FederationReport) -> Result<(RestoreSpec
         "savedRevision": loss.saved.map(|(revision, _)| revision), "seenRevision": loss.seen,
         "lossRevisions": loss.revisions(), "lossSeconds": seconds(&loss),
     });
-    Ok((args.restore(loss.mode, loss.confirm), describe(&loss, &full_name(&report.status)), value))
+    Ok((
+        RestoreSpec::new(loss.mode, loss.confirm, &args.lost_sites),
+        describe(&loss, &full_name(&report.status)),
+        value,
+    ))
 }
 
 /// The age of the backup, s: everything written after it is lost.

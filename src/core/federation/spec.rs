@@ -450,6 +450,19 @@ pub struct RestoreSpec {
 }
 
 impl RestoreSpec {
+    /// The restore of the most recent data of a kind, without these sites.
+    pub fn new(mode: RestoreMode, confirm: Confirmed, lost_sites: &[SiteName]) -> Self {
+        Self {
+            mode,
+            confirm,
+            lost_sites: (!lost_sites.is_empty()).then(|| lost_sites.to_vec()),
+            revision: None,
+            revision_epoch: None,
+            earlier_users: None,
+            min_revision: None,
+        }
+    }
+
     /// Whether the newest backup is restored.
     pub fn takes_newest(&self) -> bool {
         self.mode == RestoreMode::Snapshot && self.revision.is_none()

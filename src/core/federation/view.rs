@@ -7,12 +7,15 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::federation::distance;
+use crate::federation::layout::Layout;
 use crate::federation::leaders::LeaderHistory;
 use crate::federation::member::{EtcdOptions, VolumeUse};
 use crate::federation::observed::{Alarm, DataCheck, LocalMember, MemberList, SiteObservation, Version};
 use crate::federation::spec::{AdoptMode, Defragmentation, Override, Spec, UpdateSpec};
 use crate::federation::witness::Witness;
-use crate::id::{Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term};
+use crate::id::{
+    ClusterId, Digest, Generation, IncarnationId, Index, MemberId, PeerUrl, SiteName, Slot, Term,
+};
 use crate::intent::HeldIntent;
 use crate::membership::placement::Cause;
 use crate::reason::{Code, Reason};
@@ -322,6 +325,32 @@ pub struct Pending {
     pub adopts: Option<SiteName>,
     /// Whether it adopts another etcd cluster than the one of this federation.
     pub other_cluster: bool,
+}
+
+impl Pending {
+    /// For a spec with this layout, beside the listed members of an etcd cluster. It has no timers yet.
+    pub(crate) fn new(
+        (digest, spec, layout): (Digest, &Spec, Layout),
+        (cluster, members): (Option<ClusterId>, &[MemberView]),
+        lost_members: &[MemberId],
+    ) -> Self {
+        let is_lost = |site: &&SiteName| {
+            let mut here = members.iter().filter(|m| m.site() == Some(*site)).peekable();
+            here.peek().is_some() && here.all(|m| lost_members.contains(&m.id))
+        };
+        Self {
+            digest,
+            sites: spec.sites().cloned().collect(),
+            slots: layout.slots,
+            tiebreakers: spec.tiebreakers(),
+            unpromoted: spec.unpromoted(),
+            allow_single_voter: layout.allow_single_voter,
+            lost_sites: spec.sites().filter(is_lost).cloned().collect(),
+            timing: None,
+            adopts: spec.adopts().cloned(),
+            other_cluster: spec.adopt.as_ref().is_some_and(|adopt| Some(adopt.cluster_id) != cluster),
+        }
+    }
 }
 
 /// The input of the planner. It has ages instead of times, so that the planner needs no clock.

@@ -49,30 +49,9 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
     }
     let timing = desired.pending.as_ref().and_then(|pending| pending.timing);
     desired.pending = (effective(&view) != Some(digest)).then(|| {
-        let sites: Vec<SiteName> = spec.sites().cloned().collect();
-        let lost = |site: &&SiteName| {
-            let mut here = view.members.iter().filter(|m| m.site() == Some(*site)).peekable();
-            here.peek().is_some() && here.all(|m| desired.lost_members.contains(&m.id))
-        };
-        let lost_sites = sites.iter().filter(lost).cloned().collect();
-        let (slots, allow_single_voter) = (layout.slots.clone(), layout.allow_single_voter);
         let seeded = view.site(&me).and_then(|site| site.observation.as_ref()?.record.seeded);
-        let cluster = seeded.map(|seeded| seeded.cluster);
-        let other_cluster = spec.adopt.as_ref().is_some_and(|adopt| Some(adopt.cluster_id) != cluster);
-        let adopts = spec.adopts().cloned();
-        let tiebreakers = spec.tiebreakers();
-        Pending {
-            digest,
-            sites,
-            slots,
-            tiebreakers,
-            unpromoted: spec.unpromoted(),
-            allow_single_voter,
-            lost_sites,
-            timing,
-            adopts,
-            other_cluster,
-        }
+        let etcd = (seeded.map(|seeded| seeded.cluster), &view.members[..]);
+        Pending { timing, ..Pending::new((digest, spec, layout.clone()), etcd, &desired.lost_members) }
     });
     (view, desired)
 }

@@ -250,19 +250,6 @@ fn planned(status: &Status, own: &Spec, to: &SiteName) -> Result<Proposal, Failu
     Ok(Proposal { kind: Kind::Planned, change, text, value: json!({"lossSeconds": 0}) })
 }
 
-fn restore(mode: RestoreMode, confirm: Confirmed, lost: &[SiteName]) -> RestoreSpec {
-    let lost_sites = Some(lost.to_vec());
-    RestoreSpec {
-        mode,
-        confirm,
-        lost_sites,
-        revision: None,
-        revision_epoch: None,
-        earlier_users: None,
-        min_revision: None,
-    }
-}
-
 /// Rule I25, as far as it can be seen before the lines are written.
 fn old_etcd_is_gone(args: &Args, status: &Status, effective: &Spec) -> Result<(), Failure> {
     let name = full_name(status);
@@ -318,7 +305,7 @@ fn emergency(
     );
     let confirm = Confirmed { epoch: loss.confirm.epoch.max(lapsed.next()), ..loss.confirm };
     let min_revision = window.revision.filter(|_| synced_at.is_some());
-    let lines = RestoreSpec { min_revision, ..restore(loss.mode, confirm, &args.lost_sites) };
+    let lines = RestoreSpec { min_revision, ..RestoreSpec::new(loss.mode, confirm, &args.lost_sites) };
     let change = Change::promoting(own, to, Some(lines))?;
     let value = json!({
         "lossSeconds": loss_s, "syncedAt": synced_at.map(|at| at.to_string()),
@@ -343,7 +330,7 @@ fn rejoin(report: &FederationReport, own: &Spec, to: &SiteName, epoch: Epoch) ->
             .map_err(anyhow::Error::from)?;
     let lines = |mode| {
         let report = theirs.standby.as_ref()?;
-        let lines = restore(mode, Confirmed { uid, epoch }, &report.promotion.as_ref()?.lost);
+        let lines = RestoreSpec::new(mode, Confirmed { uid, epoch }, &report.promotion.as_ref()?.lost);
         Some(RestoreSpec { min_revision: report.min_revision, ..lines })
     };
     let lines = [RestoreMode::Snapshot, RestoreMode::Survivors].map(lines);
@@ -389,8 +376,11 @@ fn back(args: &Args, status: &Status, own: &Spec, epoch: Epoch) -> Result<Propos
         return Err(refused(Exit::Unsafe, format!("{promoted} answers (rule I25)"), hint));
     }
     let confirm = Confirmed { uid, epoch: epoch.next() };
-    let change =
-        Change::promoting(own, &args.to, Some(restore(RestoreMode::Survivors, confirm, &args.lost_sites)))?;
+    let change = Change::promoting(
+        own,
+        &args.to,
+        Some(RestoreSpec::new(RestoreMode::Survivors, confirm, &args.lost_sites)),
+    )?;
     let text = format!(
         "{} starts again with the data of the stopped members. IT LACKS EVERYTHING THAT WAS WRITTEN AT {promoted}. That site saves its last data when it learns of this.",
         full_name(status)

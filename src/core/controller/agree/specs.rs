@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::rounds::{Purpose, Replies};
 use crate::controller::{Controller, Question, Reply};
-use crate::federation::layout::Layout;
 use crate::federation::spec::Spec;
 use crate::federation::view::{Pending, REACHABLE_MS};
 use crate::id::{Digest, MemberId, SiteName};
@@ -63,33 +62,12 @@ impl Controller {
         if recovery::wanted(&self.record, &spec).is_some_and(|restore| restore.revision.is_some()) {
             return None;
         }
-        let lost = |site: &&SiteName| {
-            let mut here =
-                view.iter().flat_map(|v| v.members.iter()).filter(|m| m.site() == Some(*site)).peekable();
-            here.peek().is_some() && here.all(|m| lost_members.contains(&m.id))
-        };
-        let sites: Vec<SiteName> = spec.sites().cloned().collect();
-        let lost_sites = sites.iter().filter(lost).cloned().collect();
         let effective = self.record.effective.as_ref()?;
         let timing = timing::at_activation(effective.timing, self.measured(&spec.timed_sites()));
-        let Layout { slots, allow_single_voter, .. } = spec.layout().ok()?;
-        let slots = self.seated(&slots);
-        let cluster = self.record.seeded.map(|seeded| seeded.cluster);
-        let other_cluster = spec.adopt.as_ref().is_some_and(|adopt| Some(adopt.cluster_id) != cluster);
-        let adopts = spec.adopts().cloned();
-        let tiebreakers = spec.tiebreakers();
-        Some(Pending {
-            digest,
-            sites,
-            slots,
-            tiebreakers,
-            unpromoted: spec.unpromoted(),
-            allow_single_voter,
-            lost_sites,
-            timing,
-            adopts,
-            other_cluster,
-        })
+        let etcd =
+            (self.record.seeded.map(|seeded| seeded.cluster), view.map_or(&[][..], |view| &view.members));
+        let pending = Pending::new((digest, &spec, spec.layout().ok()?), etcd, lost_members);
+        Some(Pending { slots: self.seated(&pending.slots), timing, ..pending })
     }
 
     /// Requests a spec that is needed and not here.
