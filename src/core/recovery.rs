@@ -75,7 +75,8 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     // needs the votes of those that can.
     if !fenced(s.record) && !diverged {
         let have: usize = reachable().map(|(_, received)| survivors(&received.observation)).sum();
-        let need = quorum(last_voters(s));
+        let effective = s.record.effective.as_ref().and_then(|effective| effective.spec.layout().ok());
+        let need = quorum(last_voters(s.record, effective.as_ref().unwrap_or(s.layout).voters()));
         if have >= need {
             return Err(Reason::new(Code::MembersSurvive).numbers(have as u64, need as u64));
         }
@@ -97,18 +98,20 @@ pub(crate) fn next(s: Situation<'_>, restore: &RestoreSpec) -> Result<BallotMove
     }
 }
 
-/// The number of voters in the last known member list. A promotion of unknown outcome counts: it may have happened.
-fn last_voters(s: Situation<'_>) -> usize {
-    let desired = s.record.effective.as_ref().and_then(|effective| effective.spec.layout().ok());
-    let desired = desired.map_or(s.layout.slots.len(), |layout| layout.slots.len());
-    let promotes = |held: &Arc<HeldIntent>| {
-        let replaces = held.intent.operation.kind == OperationKind::ReplaceLive;
-        replaces
-            && held.state != IntentState::Void
-            && matches!(held.intent.kind, IntentKind::Change(Promote { .. }))
-    };
-    let more = usize::from(s.record.intent.as_ref().is_some_and(promotes));
-    s.record.voters.unwrap_or(desired + more)
+/// The number of voters in the last known member list, under a spec with so many. A promotion of unknown outcome counts:
+/// it may have happened.
+pub(crate) fn last_voters(record: &Record, desired: usize) -> usize {
+    let replaces = |held: &Arc<HeldIntent>| held.intent.operation.kind == OperationKind::ReplaceLive;
+    let has_more = perhaps_promoted(record).is_some() && record.intent.as_ref().is_some_and(replaces);
+    record.voters.unwrap_or_else(|| desired + usize::from(has_more))
+}
+
+/// The member that the last intent has made a voter, or may have.
+pub(crate) fn perhaps_promoted(record: &Record) -> Option<MemberId> {
+    match record.intent.as_ref().filter(|held| held.state != IntentState::Void)?.intent.kind {
+        IntentKind::Change(Promote { member }) => Some(member),
+        _ => None,
+    }
 }
 
 /// Waits until each site has read its backup files and passed them on. An older agent does not.
@@ -176,10 +179,20 @@ pub fn fenced(record: &Record) -> bool {
 }
 
 /// Whether an incarnation was fenced for a recovery. One that was removed while etcd was running lacks all later changes,
-/// and so does one of an earlier epoch.
+/// and so does one from before the last etcd.
 pub fn may_have_left_data(record: &Record, i: &Incarnation) -> bool {
     let fenced = i.member.is_some_and(|member| !record.removed.contains(&member));
-    i.epoch == record.epoch && i.state == IncarnationState::Removed && fenced
+    i.epoch >= last_served(record) && i.state == IncarnationState::Removed && fenced
+}
+
+/// The earliest epoch in which the last etcd may have served. The vote for a restore raises the epoch of a record before
+/// there is another etcd, and only a member that has joined a seed proves that there was one.
+fn last_served(record: &Record) -> Epoch {
+    if record.seeded.is_some() || record.vote.as_ref().is_none_or(|vote| vote.restore.is_none()) {
+        return record.epoch;
+    }
+    let joined = record.incarnations.iter().filter(|i| !i.seed && i.member.is_some());
+    joined.map(|i| i.epoch).max().unwrap_or_default()
 }
 
 /// The data that members of this site have left, once none of them can run again. None until every supervisor has

@@ -50,7 +50,7 @@ impl World {
         Ok(())
     }
 
-    fn lose_disk_of(&mut self, at: usize) {
+    pub(crate) fn lose_disk_of(&mut self, at: usize) {
         self.truth.disaster = true;
         for s in 0..self.sites.len() {
             let last = self.clusters.len() - 1;
@@ -80,16 +80,7 @@ impl World {
             );
         }
         self.truth.promised = loss.is_complete;
-        let (mode, confirm) = (loss.mode, loss.confirm);
-        let restore = Some(RestoreSpec {
-            mode,
-            confirm,
-            lost_sites: None,
-            revision: None,
-            revision_epoch: None,
-            earlier_users: None,
-            min_revision: None,
-        });
+        let restore = Some(RestoreSpec::new(loss.mode, loss.confirm, &[]));
         Cr::new(Spec { restore, ..Spec::clone(&current.spec) }, &self.key)
             .map(|cr| self.apply_spec(cr))
             .is_some()

@@ -15,16 +15,8 @@ impl World {
         let confirm =
             record.and_then(|record| Some(Confirmed { uid: record.uid?, epoch: record.epoch.next() }));
         let Some((confirm, before)) = confirm.zip(self.scenario.current.clone()) else { return };
-        let (mode, revision) = (RestoreMode::Snapshot, Some(1));
-        let restore = RestoreSpec {
-            mode,
-            confirm,
-            lost_sites: None,
-            revision,
-            revision_epoch: None,
-            earlier_users: None,
-            min_revision: None,
-        };
+        let restore =
+            RestoreSpec { revision: Some(1), ..RestoreSpec::new(RestoreMode::Snapshot, confirm, &[]) };
         let Some(lines) = Cr::new(Spec { restore: Some(restore), ..Spec::clone(&before.spec) }, &self.key)
         else {
             return;
@@ -67,7 +59,8 @@ impl World {
         self.apply_spec(if is_meant { lines } else { before });
         self.run_until(self.now + 30_000);
         self.setup.keyless.clear();
-        self.confirm_rollback(is_meant);
+        // A remedy may have led the operator back to the lines.
+        self.confirm_rollback(self.scenario.current.as_ref().is_some_and(|cr| cr.spec.restore.is_some()));
     }
 
     fn can_run_rollback(&self) -> bool {

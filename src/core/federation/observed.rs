@@ -531,7 +531,7 @@ pub struct SiteObservation {
     /// The restore that its spec requests, until it has voted for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Box<Requested>>,
-    /// The members of its epoch that it has stopped permanently for a restore. Their data are kept.
+    /// The members of the last etcd that it has stopped permanently for a restore. Their data are kept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fenced: Vec<MemberId>,
     /// The nodes on which its members run, if the site has several.

@@ -206,6 +206,10 @@ pub struct RestoreStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub missing_at: Vec<String>,
+    /// The ids of the members that were stopped permanently. Their data are kept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub stopped_members: Vec<String>,
     /// What has happened, and the ways on.
     pub message: String,
 }

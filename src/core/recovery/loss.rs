@@ -113,8 +113,12 @@ impl Loss {
         let current =
             || sites.iter().filter(|site| answers(status, &site.site) && site.record.epoch == status.epoch);
         let fenced: usize = current().map(|site| site.fenced.len()).sum();
-        let is_complete =
-            fenced + current().map(|site| super::survivors(site)).sum::<usize>() >= status.possible_quorum();
+        // After a vote only the status names them. A seed may have served since, so they may lack its writes.
+        let has_stopped =
+            fenced > 0 || status.restore.as_ref().is_some_and(|one| !one.stopped_members.is_empty());
+        let unvoted = current().filter(|site| site.record.seeded.is_some());
+        let whole: usize = unvoted.map(|site| site.fenced.len() + super::survivors(site)).sum();
+        let is_complete = whole >= status.possible_quorum();
         let mode = match (from, most_recent, saved) {
             (Some(RestoreMode::Empty), ..) => RestoreMode::Empty,
             (Some(RestoreMode::Snapshot), ..) => RestoreMode::Snapshot,
@@ -128,11 +132,11 @@ impl Loss {
             }
             // They were stopped for a restore while they served, and no backup can be newer than their logs.
             (None | Some(RestoreMode::Survivors), ..)
-                if fenced > 0 && (is_complete || from.is_some() || saved.is_none()) =>
+                if has_stopped && (is_complete || from.is_some() || saved.is_none()) =>
             {
                 RestoreMode::Survivors
             }
-            (None, _, Some((saved, _))) if fenced > 0 && most_recent < Some(saved) => {
+            (None, _, Some((saved, _))) if has_stopped && most_recent < Some(saved) => {
                 return refused(
                     format!(
                         "members of {name} were stopped for a restore: whether their data are newer than the newest backup (revision {saved}) is unknown"

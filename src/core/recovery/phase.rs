@@ -34,14 +34,15 @@ impl Known<'_> {
         recent.map(|(_, received)| &*received.observation).filter(ours)
     }
 
-    /// The members of this epoch that are stopped permanently, and that etcd still counts.
+    /// The members of the last etcd that are stopped permanently, and that etcd still counts.
     fn stopped<'a>(&'a self, status: &'a Status) -> impl Iterator<Item = (&'a SiteName, MemberId)> {
         let counts = |id: &MemberId| {
             !status.holds(ConditionType::Quorate)
                 || status.members.iter().any(|m| m.id == id.to_string() && m.state != "dead")
         };
-        let sites = self.reports().filter(|site| site.record.epoch == self.record.epoch);
-        sites
+        let (epoch, has_etcd) = (self.record.epoch, self.record.seeded.is_some());
+        self.reports()
+            .filter(move |site| site.record.epoch == epoch && site.record.seeded.is_some() == has_etcd)
             .flat_map(|site| site.fenced.iter().map(|id| (&site.site, *id)))
             .filter(move |(_, id)| counts(id))
     }
@@ -100,7 +101,14 @@ impl Known<'_> {
         let answers = |name: &&&SiteName| self.reports().any(|site| site.site == ***name);
         let reason = missing.iter().find(answers).filter(|_| is_drift || phase == Phase::MembersStopped);
         let missing_at = missing.iter().map(ToString::to_string).collect();
-        let found = RestoreStatus { phase, epoch: epoch.0, revision: *revision, missing_at, message };
+        let found = RestoreStatus {
+            phase,
+            epoch: epoch.0,
+            revision: *revision,
+            missing_at,
+            message,
+            ..RestoreStatus::default()
+        };
         Some((found, reason.map(|site| Reason::new(Code::RestoreRequested).site(site).detail(holders))))
     }
 
@@ -112,7 +120,7 @@ impl Known<'_> {
                 .numbers(site.record.epoch.0, self.record.epoch.0);
             (Phase::Missed, site.record.epoch, reason)
         } else {
-            let (site, member) = self.stopped(status).next()?;
+            let (site, member) = self.record.seeded.and_then(|_| self.stopped(status).next())?;
             (
                 Phase::Interrupted,
                 self.record.epoch.next(),
@@ -160,7 +168,13 @@ impl Known<'_> {
             ),
         };
         Some((
-            RestoreStatus { phase, epoch: self.record.epoch.0, revision, message, missing_at: Vec::new() },
+            RestoreStatus {
+                phase,
+                epoch: self.record.epoch.0,
+                revision,
+                message,
+                ..RestoreStatus::default()
+            },
             None,
         ))
     }
@@ -199,6 +213,6 @@ impl Known<'_> {
         if let Some(reason) = reason {
             (status.decision, status.reason) = (reason.to_string(), Some(reason));
         }
-        Status { restore: Some(Box::new(found)), ..status }
+        Status { restore: Some(Box::new(RestoreStatus { stopped_members: stopped, ..found })), ..status }
     }
 }

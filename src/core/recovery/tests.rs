@@ -434,6 +434,24 @@ fn slots_that_were_given_up_are_not_waited_for() {
     assert_eq!(left_of(record, &[report]), None, "a member that was lost with its site's other one");
 }
 
+#[test]
+fn a_vote_does_not_hide_the_members_that_were_stopped_for_it() {
+    let mut w = World::new(CONFIRM);
+    w.archive();
+    let old =
+        Incarnation { epoch: Epoch(0), member: Some(MemberId(5)), ..w.records[2].incarnations[0].clone() };
+    w.records[2].incarnations.push(old);
+    let ballot = Arc::new(w.at(0, |s| ballot::mint(s, Uid(7), Epoch(2))));
+    let voted = w.vote(2, &ballot).unwrap();
+    let counted = |record: &Record| -> Vec<bool> {
+        record.incarnations.iter().map(|i| may_have_left_data(record, i)).collect()
+    };
+    assert_eq!(counted(&voted), [true, false]);
+    assert_eq!(left_of(&voted, &[]), None, "its supervisor is waited for");
+    let seeded = Seeded { epoch: Epoch(2), cluster: ClusterId(2), member: MemberId(9) };
+    assert_eq!(counted(&ballot::learn(&voted, seeded)), [false, false]);
+}
+
 fn left_of(record: &Record, reports: &[MemberReport]) -> Option<Vec<MemberId>> {
     Some(left(record, &[], reports)?.into_iter().map(|left| left.member).collect())
 }
@@ -474,7 +492,7 @@ fn only_a_promotion_that_may_have_happened_in_a_replacement_is_a_voter_more() {
         let mut w = World::new(CONFIRM);
         let intent = crate::intent::crossings::intent(1, 1, IntentKind::Change(change), "west", operation);
         w.records[2].intent = Some(Arc::new(HeldIntent::new(intent, state, true)));
-        w.at(2, last_voters)
+        last_voters(&w.records[2], 3)
     };
     let (member, replaces) = (MemberId(4), OperationKind::ReplaceLive);
     assert_eq!(voters(Promote { member }, replaces, IntentState::Open), 4);

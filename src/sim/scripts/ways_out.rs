@@ -179,6 +179,32 @@ fn a_member_with_a_damaged_database_is_replaced() {
 }
 
 #[test]
+fn a_majority_that_is_lost_just_after_a_promotion_can_be_recovered() {
+    let (mut grown, mut moved) = (over(&THREE), over(&THREE));
+    (grown["members"], moved["clusters"][1]["zones"]) = (json!(5), json!(["moved"]));
+    let pairs = [[0, 1], [0, 3], [1, 2], [1, 3], [2, 3]];
+    for (spec, lost) in [&grown, &moved].into_iter().flat_map(|spec| pairs.map(|lost| (spec, lost))) {
+        for (after_ms, restarts) in [(0, false), (0, true), (300, false), (300, true)] {
+            let mut play = Play::three(&THREE);
+            play.apply(&THREE, spec);
+            let promoted = (0..60_000).any(|_| {
+                play.0.run_until(play.0.now + 1);
+                play.0.truth.conf.as_ref().is_some_and(|conf| conf.voter_count() == 4)
+            });
+            assert!(promoted, "{}", play.story());
+            play.0.run_until(play.0.now + after_ms);
+            for at in lost {
+                play.0.lose_disk_of(at);
+            }
+            THREE.iter().filter(|_| restarts).for_each(|name| play.restart(name));
+            play.0.scenario.first = play.at("east").cr.clone();
+            play.obey();
+            play.until(300, |p| p.record("east").unwrap().seeded.is_some_and(|new| new.epoch.0 == 2));
+        }
+    }
+}
+
+#[test]
 fn an_agent_that_starts_without_quorum_counts_the_voters_of_its_record() {
     let mut play = Play::three(&THREE);
     play.off("west");

@@ -161,7 +161,10 @@ impl Controller {
         let Some((view, layout)) = self.view().filter(|view| view.list.is_some()).zip(self.layout()) else {
             return self.record.voters;
         };
-        let (voters, desired) = (view.voters().count(), layout.slots.len());
+        // The leader may have been lost before it could report the promotion.
+        let promoted = crate::recovery::perhaps_promoted(&self.record).filter(|_| view.leader.is_none());
+        let voters = view.members.iter().filter(|m| !m.learner || Some(m.id) == promoted).count();
+        let desired = layout.slots.len();
         (voters > desired || (voters < desired && view.leader.is_none())).then_some(voters)
     }
 

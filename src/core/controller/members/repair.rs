@@ -8,6 +8,7 @@ use crate::id::IncarnationId;
 use crate::lasting::Lasting;
 use crate::membership::stranded;
 use crate::reason::Code;
+use crate::recovery;
 use crate::restart::stuck::{self, Cause, Progress};
 
 /// Delay before a volume that was given up is given up again, which the host takes a moment to report.
@@ -93,9 +94,11 @@ impl Controller {
         if progress.led && progress.idle_ms(self.now).is_some() {
             return Some(Cause::Leads);
         }
-        let voters = view.list.as_ref().map(|list| list.voters().count()).or(self.record.voters);
-        stuck::is_majority(view, member, voters.or_else(|| Some(self.layout()?.voters()))?)
-            .then_some(Cause::Majority)
+        let voters = match &view.list {
+            Some(list) => list.voters().count(),
+            None => recovery::last_voters(&self.record, self.layout()?.voters()),
+        };
+        stuck::is_majority(view, member, voters).then_some(Cause::Majority)
     }
 
     /// Restarts a member that serves nothing, where that may help.

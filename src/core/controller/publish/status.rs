@@ -16,7 +16,7 @@ use crate::membership::quorum::{Arithmetic, arithmetic, quorum};
 use crate::membership::step::Decision;
 use crate::membership::{hibernation, plan};
 use crate::reason::{Code, Reason};
-use crate::{backup, progress, timing};
+use crate::{backup, progress, recovery, timing};
 
 /// The status before the first observation.
 pub(super) fn blank(names: &Names) -> Status {
@@ -211,7 +211,7 @@ pub(super) fn bootstrapped_status(
 
 /// Without a member list the view has no voters to count: the record tells how many there are.
 fn without_list(mut status: Status, record: &Record, view: &View, desired: &Desired) -> Status {
-    let voters = record.voters.unwrap_or(desired.slots.len());
+    let voters = recovery::last_voters(record, desired.slots.len());
     let counted = Arithmetic::new(voters, if view.has_quorum() { quorum(voters) } else { 0 });
     let (nothing, known) = (arithmetic(view).to_string(), counted.to_string());
     let now = &mut status.arithmetic;
