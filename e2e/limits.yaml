@@ -27,6 +27,7 @@
     - {figure: flood_growth_kib, at_most: 65535, what: "growth of an agent that receives 20,000 messages about 5,000 unknown federations"}
     - {figure: snapshots_for_300_users, at_most: 10, what: full snapshots while 300 users are created one after the other}
     - {figure: snapshot_memory_mib, at_most: 64, what: "memory of `quorate snapshot` for a database of 4 GiB"}
+    - {figure: writes_memory_mib, at_most: 64, what: "memory of `quorate space --writes` for a million distinct keys"}
 
 - name: operations
   command: make operations

@@ -5,7 +5,8 @@
 //! - a [`chain`] is a backup set, a full snapshot with its incremental backups, and merges them into one database;
 //! - [`restore`] creates a data directory from it, [`compact`] a smaller snapshot; [`inspect`] reports the contents,
 //!   [`usage`] what fills it, [`v2`] whether it has data of the v2 API;
-//! - [`keyspace`] reads keys without building a database; [`moment`] finds the revision of a time in a [`timeline`];
+//! - [`keyspace`] reads keys and counts writes without building a database;
+//!   [`moment`] finds the revision of a time in a [`timeline`];
 //! - [`retention`] selects expired backups.
 //!
 //! The crate uses neither the network nor a clock, and its threads end with the call that started them. No file is

@@ -46,10 +46,14 @@ impl Timeline {
         self.0.iter().rfind(|sample| sample.0 <= unix_ms).copied()
     }
 
+    /// The first time at which etcd was seen to have reached a revision.
+    pub fn first_seen(&self, revision: u64) -> Option<i64> {
+        self.0.get(self.0.partition_point(|sample| sample.1 < revision)).map(|sample| sample.0)
+    }
+
     /// When a revision was first seen; none if it is older than the recording.
     pub fn time_of(&self, revision: u64) -> Option<i64> {
-        let at = self.0.partition_point(|sample| sample.1 < revision);
-        self.0.get(at).filter(|_| at > 0).map(|sample| sample.0)
+        self.first_seen(revision).filter(|_| self.0.first().is_some_and(|first| first.1 < revision))
     }
 }
 

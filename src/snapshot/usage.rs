@@ -30,7 +30,7 @@ pub struct Usage {
 }
 
 /// The first folders of a key, at most so many. A key in no folder is its own prefix.
-fn prefix(key: &[u8], depth: usize) -> &[u8] {
+pub(crate) fn prefix(key: &[u8], depth: usize) -> &[u8] {
     let ends = key.iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
     let length = ends.take(depth).last().map_or(key.len(), |(at, _)| at + 1);
     key.get(..length.min(LONGEST)).unwrap_or(key)

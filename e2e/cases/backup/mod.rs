@@ -13,6 +13,7 @@ mod proofs;
 mod recovery;
 mod source;
 mod standby;
+mod writes;
 
 use quorate_harness::case::Cases;
 
@@ -30,4 +31,5 @@ pub(crate) const CASES: &[Cases] = &[
     source::CASES,
     standby::CASES,
     encryption::CASES,
+    writes::CASES,
 ];

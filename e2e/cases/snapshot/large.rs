@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use etcd_client::{Client, Txn, TxnOp};
 use quorate_harness::case::{Case, Cases, Minor, Suite};
@@ -13,7 +13,8 @@ use quorate_snapshot::seal;
 use quorate_verdict::limits;
 
 use super::program::{done, json, passes, quorate, text};
-use quorate_plain_etcd::{Etcd, soon};
+use crate::support::memory::peak_mib;
+use quorate_plain_etcd::Etcd;
 
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
@@ -62,26 +63,6 @@ fn transactions(minor: &str) {
     assert_eq!((&verified["hashKV"], &verified["revision"]), (&live.hash.into(), &live.revision.into()));
 }
 
-/// Waits until a process ends. Returns the most memory that it used, in MiB.
-fn peak(mut child: Child) -> usize {
-    let mut most = 0;
-    let path = format!("/proc/{}/status", child.id());
-    let ended = soon_or_later(|| {
-        let status = std::fs::read_to_string(&path).unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<usize>().ok());
-        most = most.max(kib.unwrap_or(0) / 1_024);
-        child.try_wait().unwrap().is_some()
-    });
-    assert!(ended && child.wait().unwrap().success());
-    most
-}
-
-/// Waits longer than [`soon`], which is not enough here.
-fn soon_or_later(mut is: impl FnMut() -> bool) -> bool {
-    (0..20).any(|_| soon(&mut is))
-}
-
 fn memory() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
@@ -110,7 +91,8 @@ fn memory() {
         &mut quorate(&["restore", text(&source), "--data-dir", text(&data)]),
         &mut quorate(&["compact", text(&source), text(&small), "--keep-from", "latest"]),
     ] {
-        let used = peak(command.env("TMPDIR", folder.path()).stdout(Stdio::null()).spawn().unwrap());
+        let used =
+            peak_mib(command.env("TMPDIR", folder.path()).stdout(Stdio::null()).spawn().unwrap()).unwrap();
         println!("{command:?}: {used} MiB");
         limits::check("snapshot_memory_mib", used as u64).unwrap();
     }

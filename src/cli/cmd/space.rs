@@ -1,4 +1,6 @@
-//! `quorate space`: what fills a database, and the way out of NOSPACE.
+//! `quorate space`: what fills a database, who writes to it, and the way out of NOSPACE.
+
+mod writes;
 
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
@@ -25,18 +27,19 @@ use crate::output::{Plain, json, print};
 
 /// Poll interval; the agent answers from memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Prefixes that are shown.
+/// Prefixes and keys that are shown.
 const SHOWN: usize = 15;
 
-/// Show what fills the database of a federation, or give free space back
+/// Show what fills the database of a federation and who writes to it, or give free space back
 ///
-/// The largest prefixes are read from the newest backup at this site, so etcd gets no load.
+/// The largest prefixes and the writes are read from the backups at this site, so etcd gets no load.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   $ quorate space etcd/main
   $ quorate space etcd/main --depth 3 -o json
-  $ quorate space etcd/main --reclaim      # after keys were deleted: ends a NOSPACE alarm")]
+    $ quorate space etcd/main --writes --since 15m
+$ quorate space etcd/main --reclaim      # after keys were deleted: ends a NOSPACE alarm")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
@@ -46,6 +49,14 @@ pub(super) struct Args {
     /// Time limit of the wait for that
     #[arg(long, value_name = "SECONDS", default_value_t = 1_800)]
     timeout: u64,
+    /// Show the busiest prefixes and keys, beside the period before
+    #[arg(long, conflicts_with = "reclaim")]
+    writes: bool,
+    /// The period for --writes, such as 15m or 2d
+    #[arg(long, value_name = "LENGTH", default_value = "1h", value_parser = writes::period, requires = "writes")]
+    since: i64,
+    #[command(flatten)]
+    keys: PrivateKeys,
     /// Folders of a key that make its prefix
     #[arg(long, value_name = "NUMBER", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..))]
     depth: u8,
@@ -64,7 +75,7 @@ struct Event {
 }
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { federation: wanted, reclaim, timeout, depth, output, target } = args;
+    let Args { federation: wanted, reclaim, timeout, writes, since, keys, depth, output, target } = args;
     let client = target.client()?;
     let mut status = federation(&client, wanted.as_deref()).await?;
     let name = full_name(&status);
@@ -73,14 +84,29 @@ pub(super) async fn run(args: Args) -> Outcome {
         reclaimed(&client, &status, Duration::from_secs(timeout)).await?;
         status = federation(&client, Some(&name)).await?;
     } else if let Some(pod) = client.pod() {
+        if !keys.identity.is_empty() {
+            let failure = Failure::message(
+                Exit::Usage,
+                "--identity names a local file, and the backups are read in the cluster",
+            );
+            return Err(failure.hint("name a Secret with the key in spec.backup.encryption.identitySecret"));
+        }
         // The backups are there.
-        let form = output.to_possible_value().map(|form| form.get_name().to_owned()).unwrap_or_default();
-        return pod
-            .run(&["space", &name, "--depth", &depth.to_string(), "--output", &form], Stdio::inherit())
-            .await;
+        let mut flags = vec!["space".to_owned(), name, format!("--depth={depth}")];
+        flags.extend(output.to_possible_value().map(|form| format!("--output={}", form.get_name())));
+        flags.extend(["--writes".to_owned(), format!("--since={since}s")].into_iter().filter(|_| writes));
+        return pod.run(&flags.iter().map(String::as_str).collect::<Vec<_>>(), Stdio::inherit()).await;
+    } else if writes {
+        let report = writes::Report::read(&client, &status, &keys, (since, depth)).await?;
+        print(&match output {
+            Plain::Json => json::json(&report)?,
+            Plain::Yaml => json::yaml(&report)?,
+            Plain::Table => report.text(),
+        });
+        return Ok(ExitCode::SUCCESS);
     } else {
         // The sizes of the members are of use without them.
-        let found = prefixes(&client, &status, depth).await;
+        let found = prefixes(&client, &status, &keys, depth).await;
         largest = found.inspect_err(|failure| eprintln!("warning: no prefixes: {failure}")).ok();
     }
     let member = |m: &MemberStatus| json!({"name": m.name, "dbSize": m.db_size, "dbInUse": m.db_in_use, "quota": m.quota, "volumeFree": m.volume_free});
@@ -97,8 +123,13 @@ pub(super) async fn run(args: Args) -> Outcome {
 }
 
 /// The revision of the newest local backup, and its largest prefixes.
-async fn prefixes(client: &Client, status: &Status, depth: u8) -> Result<(u64, Vec<Usage>), Failure> {
-    let source = if let Ok(past) = Past::open(client, status, &PrivateKeys::default()).await {
+async fn prefixes(
+    client: &Client,
+    status: &Status,
+    keys: &PrivateKeys,
+    depth: u8,
+) -> Result<(u64, Vec<Usage>), Failure> {
+    let source = if let Ok(past) = Past::open(client, status, keys).await {
         past.local
     } else {
         // An older agent has no keys.

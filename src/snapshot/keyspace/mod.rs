@@ -5,6 +5,7 @@ mod sort;
 #[cfg(test)]
 mod tests;
 pub mod undo;
+pub mod writes;
 
 use sha2::{Digest as _, Sha256};
 

@@ -40,7 +40,7 @@ pub(in crate::cmd) struct Source {
     place: String,
     /// The backup to use, if there are several: a name in the column OF of `snapshot list`
     #[arg(long, value_name = "NAME")]
-    pub(super) of: Option<String>,
+    pub(in crate::cmd) of: Option<String>,
     #[command(flatten)]
     pub(in crate::cmd) when: When,
     #[command(flatten)]
@@ -95,7 +95,7 @@ impl Source {
     }
 
     /// All files of a folder or bucket.
-    pub(super) async fn location(&self) -> Result<Location, Failure> {
+    pub(in crate::cmd) async fn location(&self) -> Result<Location, Failure> {
         let variables = self.provided.0.clone().unwrap_or_else(|| std::env::vars_os().collect());
         let store = Store::open_with(&self.place, variables).map_err(|error| failed(error.into()))?;
         let mut location = Location::of(store).await.map_err(failed)?;
