@@ -169,6 +169,24 @@ pub fn unresolved(status: &Status) -> impl Iterator<Item = Code> {
     conditions.into_iter().filter(|(kind, _)| status.holds(*kind)).map(|(_, code)| code).chain(reason)
 }
 
+/// Everything in a status that calls for a person, if it lasts. The table of the dashboard shows the same.
+pub fn problems(status: &Status) -> Vec<String> {
+    let runs = status.hibernated.is_none() && status.arithmetic.voters > 0;
+    let lacks = |kind| failed(status, kind).filter(|found| runs && found.reason != Code::NoBackup.name());
+    let missing = [
+        ("VoterMissing", runs && status.arithmetic.alive < status.arithmetic.voters),
+        ("BackupMissing", lacks(ConditionType::BackupReady).is_some()),
+        ("StandbyNotReady", lacks(ConditionType::StandbyReady).is_some()),
+    ];
+    let mut all: Vec<String> = unresolved(status).map(|code| code.name().to_owned()).collect();
+    all.extend(status.alarms.iter().cloned());
+    all.extend(status.warnings.iter().map(|warning| warning.reason.clone()));
+    all.extend(missing.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| name.to_owned()));
+    let mut seen = std::collections::BTreeSet::new();
+    all.retain(|name| seen.insert(name.clone()));
+    all
+}
+
 /// Whether a reason can make a federation count as stalled.
 pub const fn can_stall(code: Code) -> bool {
     needs_operator(code)

@@ -1,6 +1,7 @@
 //! `quorate status`.
 
 mod past;
+mod problems;
 mod standby;
 
 use std::fmt::Write as _;
@@ -29,11 +30,15 @@ Examples:
   $ quorate status                     # all federations of the agent; in full if there is only one
   $ quorate status etcd/main
   $ quorate status etcd/main --watch
-  $ quorate status --context east      # of a Kubernetes cluster
+    $ quorate status --problems          # only those that need a person
+$ quorate status --context east      # of a Kubernetes cluster
   $ quorate status -o json | jq '.[].arithmetic'")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,
+    /// List only the federations that need a person
+    #[arg(long, conflicts_with = "federation")]
+    problems: bool,
     /// Show it again whenever it changes
     #[arg(short, long)]
     watch: bool,
@@ -50,14 +55,19 @@ const WATCH: Duration = Duration::from_secs(1);
 const WIDTH: usize = 110;
 
 pub(super) async fn run(args: Args) -> Outcome {
-    let Args { federation, watch, output, target } = args;
+    let Args { federation, problems, watch, output, target } = args;
     let client = target.client()?;
     let mut last = None;
     loop {
         let observed = match federations(&client, federation.as_deref()).await {
             Ok(all) => {
                 let site = client.site().await.unwrap_or_default();
-                render(&all, federation.is_some(), output)? + &site_problems(&site, output)
+                let text = if problems {
+                    problems::render(&all, output)
+                } else {
+                    render(&all, federation.is_some(), output)
+                };
+                text? + &site_problems(&site, output)
             }
             // A watch continues while the agent restarts.
             Err(failure) if watch && last.is_some() => format!("{failure}\n"),
