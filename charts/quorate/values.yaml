@@ -316,6 +316,8 @@ placementAfter: ""
 # -- How long the backups of a deleted FederatedEtcd stay on the volumes of the agents, such as 720h; empty = until a living
 # one needs the room.
 keepDeletedBackups: ""
+# -- Limits for changes of the version or the settings of many etcds: `atOnce` (4), `haltAfter` (2) and `trustedNamespaces`.
+rollouts: {}
 
 serviceAccount:
   # -- Whether the chart creates the ServiceAccount.

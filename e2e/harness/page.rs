@@ -88,6 +88,7 @@ fn runner_of(page: &str, line: &Line) -> Result<Runner> {
             "operate/upgrade-etcd.md"
             | "operate/space.md"
             | "operate/maintenance-windows.md"
+            | "operate/fleet.md"
             | "operate/hibernate.md"
             | "operate/rotate-certificates.md",
             "On machines",

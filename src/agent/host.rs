@@ -8,6 +8,7 @@ use quorate_api::config::SiteConfig;
 use quorate_core::controller::Names;
 use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::id::{FederationKey, Slot};
+use quorate_core::restart::rollout::queue::Rollouts;
 use quorate_link::clock::Clock;
 use quorate_link::pki::SitePki;
 use quorate_link::shutdown::Shutdown;
@@ -51,6 +52,8 @@ pub struct Site {
     pub clock: Clock,
     /// The etcd clusters that are bootstrapping.
     pub bootstrap_limit: BootstrapLimit,
+    /// The changes of version and settings.
+    pub rollouts: Rollouts,
     /// Permits for idle connections to local etcds.
     pub idle_permits: Arc<Semaphore>,
     /// Stops the loops, not the members.
@@ -102,6 +105,7 @@ impl Site {
             metrics,
             clock,
             bootstrap_limit,
+            rollouts,
             idle_permits,
             shutdown,
         } = self;
@@ -138,6 +142,7 @@ impl Site {
         let settings = Settings {
             placement_after_ms: u64::try_from(after).unwrap_or(u64::MAX),
             bootstrap_limit: bootstrap_limit.clone(),
+            rollouts: rollouts.clone(),
             local_backups: Some(local_backups.clone()),
             ids: Box::new(uuid),
         };

@@ -95,11 +95,16 @@ const GAUGES: [Derived; 15] = [
         let minors = s.members.iter().filter_map(|m| Some(m.version.rsplit_once('.')?.0));
         whole(minors.collect::<BTreeSet<_>>().len())
     }),
-    ("restarts_due", None, "Planned restarts that are left, without those that wait for a window", |s| {
-        let closed = |waits: &String| waits.contains(Code::OutsideWindow.name());
-        let due = s.due().iter().filter(|work| !work.waits_for.as_ref().is_some_and(closed));
-        whole(due.map(|work| work.of.saturating_sub(work.done)).sum::<usize>())
-    }),
+    (
+        "restarts_due",
+        None,
+        "Planned restarts that are left, without those that wait for a window or for other etcds",
+        |s| {
+            let deferred = [Code::OutsideWindow, Code::RolloutWaits];
+            let due = s.due().iter().filter(|work| !deferred.into_iter().any(|code| work.is_waiting(code)));
+            whole(due.map(|work| work.of.saturating_sub(work.done)).sum::<usize>())
+        },
+    ),
     ("member_restarts", None, "Exits of the present members that were not planned", |s| {
         s.members.iter().filter_map(|m| m.restarts.as_ref()).map(|restarts| i64::from(restarts.count)).sum()
     }),

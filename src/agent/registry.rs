@@ -71,9 +71,9 @@ impl Registry {
         if manifest.spec.has_site(&self.site.config.site) {
             self.host.reserve(&manifest.key).await;
         }
-        let Manifest { key, spec, digest, paused, .. } = Arc::unwrap_or_clone(manifest);
+        let Manifest { key, spec, digest, paused, wave, .. } = Arc::unwrap_or_clone(manifest);
         let (spec, mut declared) =
-            (Declared { spec: Arc::new(spec), digest, paused }, self.declared.lock().await);
+            (Declared { spec: Arc::new(spec), digest, paused, wave }, self.declared.lock().await);
         declared.insert(key.clone(), spec.clone());
         self.federation(&key).await.send(Input::Spec(Some(spec))).await;
     }

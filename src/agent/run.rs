@@ -15,6 +15,7 @@ use quorate_api::config::{Cidr, Peer, SiteConfig};
 use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::id::BootId;
 use quorate_core::reason::{Code, Reason};
+use quorate_core::restart::rollout::queue::Rollouts;
 use quorate_link::clock::{self, Clock};
 use quorate_link::identity::Identity;
 use quorate_link::pki::{self, SitePki};
@@ -138,6 +139,7 @@ pub async fn run(options: Options, platform: Box<dyn Platform>, shutdown: Shutdo
         metrics: Arc::clone(&metrics),
         clock,
         bootstrap_limit: BootstrapLimit::default(),
+        rollouts: Rollouts::new(config.site.clone(), config.rollouts.clone(), clock.now_ms()),
         idle_permits: Arc::new(Semaphore::new(IDLE_CONNECTIONS)),
         shutdown: shutdown.clone(),
     };

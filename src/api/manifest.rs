@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use quorate_core::federation::layout::Layout;
 use quorate_core::federation::spec::{Spec, SpecError};
 use quorate_core::id::{Digest, FederationKey};
+use quorate_core::restart::rollout::queue::DEFAULT_WAVE;
 
 use crate::crd::{
     API_VERSION, FederatedEtcd, FederatedEtcdSpec, KIND, definition, from_cr, schema, workloads,
@@ -31,12 +32,35 @@ pub struct Manifest {
     /// Whether no new operation may start: the annotation [`PAUSE`] of the local object, which is not part of the
     /// digest.
     pub paused: bool,
+    /// The annotation [`WAVE`] of the local object.
+    pub wave: u16,
     /// How its members run on Kubernetes, which is not part of the digest either.
     pub workloads: Workloads,
 }
 
 /// The annotation that pauses a federation while its value is `true`.
 pub const PAUSE: &str = "quorate.dev/pause";
+/// The annotation with the wave of a federation: lower ones get a change of version or settings first.
+pub const WAVE: &str = "quorate.dev/wave";
+
+/// The wave that this value of [`WAVE`] stands for; none if it is no whole number of the range.
+pub fn wave(value: Option<&str>) -> Option<u16> {
+    value.map_or(Some(DEFAULT_WAVE), |text| text.parse().ok())
+}
+
+fn read_wave(annotations: Option<&Node>, problems: &mut Vec<Problem>) -> u16 {
+    let Some(node) = annotations.and_then(|all| all.get(WAVE)) else { return DEFAULT_WAVE };
+    let text = match node.json() {
+        serde_json::Value::Null => return DEFAULT_WAVE,
+        serde_json::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    wave(Some(&text)).unwrap_or_else(|| {
+        let message = format!("{text:?} is no whole number from 0 to {}", u16::MAX);
+        problems.push(Problem::new(Some(node.line), format!("metadata.annotations.{WAVE}"), message));
+        DEFAULT_WAVE
+    })
+}
 
 /// Everything that is wrong with a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -96,8 +120,9 @@ fn read(node: &Node) -> Document {
             Ok((key, spec, layout)) => {
                 let annotations = node.get("metadata").and_then(|metadata| metadata.get("annotations"));
                 let paused = annotations.and_then(|all| all.text(PAUSE)) == Some("true");
-                let workloads = workloads(&cr.spec);
-                manifest = Some(Manifest { digest: spec.digest(&key), key, spec, layout, paused, workloads });
+                let (wave, workloads) = (read_wave(annotations, &mut problems), workloads(&cr.spec));
+                manifest =
+                    Some(Manifest { digest: spec.digest(&key), key, spec, layout, paused, wave, workloads });
             }
             Err(errors) => {
                 problems.extend(errors.into_iter().map(|SpecError { path, message }| {

@@ -287,6 +287,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         | C::StorageVersionPending
         | C::Hibernating
         | C::OutsideWindow
+        | C::RolloutWaits
         | C::DefragmentationPending
         | C::RootsUndelivered
         | C::RootsUnread
@@ -440,7 +441,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::DowngradeNotAllowed => {
             vec![correct("spec.version"), Remedy::edit(Edit::Set, "spec.update.allowDowngrade").value(true)]
         }
-        C::OptionsRejected => vec![correct("spec.etcd"), correct("spec.version")],
+        C::OptionsRejected | C::RolloutHalted => vec![correct("spec.etcd"), correct("spec.version")],
         C::QuotaTooLarge => vec![case.repair(Fault::Member), correct("spec.etcd.quotaBytes")],
         C::QuotaTooSmall | C::DatabaseFull => vec![correct("spec.etcd.quotaBytes"), Remedy::command(RECLAIM)],
         C::AlarmActive if reason.detail.as_deref() == Some(AlarmKind::Corrupt.name()) => {

@@ -2,6 +2,7 @@
 //! controller, status and plan all read it. The token of [`token`] guards each restart.
 
 mod handover;
+pub mod rollout;
 pub mod space;
 pub mod spare;
 pub mod stuck;
@@ -78,6 +79,7 @@ impl Restart {
                     reason.code,
                     Code::UpdatePaused
                         | Code::OutsideWindow
+                        | Code::RolloutWaits
                         | Code::Hibernating
                         | Code::AlarmActive
                         | Code::MixedVersions
@@ -209,6 +211,7 @@ fn for_options(view: &View, desired: &Desired, m: &MemberView) -> Option<Restart
             return Err(Reason::new(Code::RestartPending).member(m.id).maybe_site(m.site()));
         }
         window::open(view, desired)?;
+        desired.maintenance.held.clone().filter(|held| rollout::is_hold(held.code)).map_or(Ok(()), Err)?;
         answers(view, m)
     };
     Some(Restart { member: m.id, cause: Cause::Options, urgent: false, blocked_by: gate().err() })

@@ -69,7 +69,12 @@ fn updated(federation: &FederatedEtcd) -> Verdict {
         Some(_) => {}
     }
     let mapped = mapped(federation, ConditionType::AllMembersUpdated, KIND);
-    // gardenlet waits five minutes, not for a window.
+    // gardenlet waits five minutes, not for a window or for other etcds.
+    if status.federation.due().iter().any(|work| work.is_waiting(Code::RolloutWaits))
+        && mapped.reason == Code::RestartPending.name()
+    {
+        return verdict(KIND, true, Code::RolloutWaits.name(), mapped.message);
+    }
     let closed = status.federation.maintenance.is_some_and(|maintenance| maintenance.next.is_some());
     if closed && mapped.reason == Code::RestartPending.name() {
         return verdict(KIND, true, Code::OutsideWindow.name(), mapped.message);

@@ -45,7 +45,10 @@ fn parse(object: &DynamicObject, config: &SiteConfig) -> Result<Arc<Manifest>, S
         "kind": crd::KIND,
         "metadata": {
             "namespace": object.namespace(), "name": object.name_any(),
-            "annotations": {manifest::PAUSE: object.annotations().get(manifest::PAUSE)},
+            "annotations": {
+                manifest::PAUSE: object.annotations().get(manifest::PAUSE),
+                manifest::WAVE: object.annotations().get(manifest::WAVE),
+            },
         },
         "spec": object.data.get("spec").unwrap_or(&Value::Null),
     });
@@ -64,7 +67,9 @@ impl Declared {
         let is_true = |name| annotation(name).is_some_and(|value| value == "true");
         let (uid, generation) = (object.uid().unwrap_or_default(), object.metadata.generation);
         let same = before.filter(|before| (&before.uid, before.generation) == (&uid, generation));
-        let known = same.and_then(Self::valid).filter(|known| known.paused == is_true(manifest::PAUSE));
+        let annotated =
+            (is_true(manifest::PAUSE), manifest::wave(annotation(manifest::WAVE).map(String::as_str)));
+        let known = same.and_then(Self::valid).filter(|known| (known.paused, Some(known.wave)) == annotated);
         Self {
             manifest: known.map_or_else(|| parse(object, config), |known| Ok(Arc::clone(known))),
             uid,

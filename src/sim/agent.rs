@@ -7,6 +7,7 @@ use quorate_core::controller::agree::bootstrap_limit::BootstrapLimit;
 use quorate_core::controller::{Controller, Declared, Failure, Input, Names, Settings, Turn, Write, Written};
 use quorate_core::intent::Resolution;
 use quorate_core::membership::step::Decision;
+use quorate_core::restart::rollout::queue::{DEFAULT_WAVE, Limits, Rollouts};
 
 use crate::backups::LocalBackups;
 use crate::call::Calling;
@@ -99,6 +100,9 @@ impl World {
         self.boots += 1;
         let site = &mut self.sites[s];
         let (offset, first) = (site.rng.below(1_000_000), site.rng.below(200));
+        // The etcds of a fleet share the queue of a site, and so its clock.
+        let shared = site.setup.rollouts.clone();
+        let offset = if shared.is_some() { 0 } else { offset };
         let mut ids = Rng::new(site.rng.next(), 9);
         let loaded = site.load();
         let names = Names { site: site.name.clone(), federation: self.key.clone() };
@@ -107,6 +111,8 @@ impl World {
         let settings = Settings {
             placement_after_ms: self.setup.placement_after_ms,
             bootstrap_limit: bootstrap_limit.clone(),
+            rollouts: shared
+                .unwrap_or_else(|| Rollouts::new(site.name.clone(), Limits::default(), self.now + offset)),
             backups,
         };
         let controller =
@@ -221,8 +227,13 @@ impl World {
         let same = agent.declared.0.as_ref().map(Arc::as_ptr) == site.cr.as_ref().map(Arc::as_ptr);
         if !same || agent.declared.1 != site.deleted {
             agent.declared = (site.cr.clone(), site.deleted);
-            let declared =
-                |cr: &Arc<Cr>| Declared { spec: Arc::clone(&cr.spec), digest: cr.digest, paused: false };
+            let wave = self.sites[s].setup.wave.unwrap_or(DEFAULT_WAVE);
+            let declared = |cr: &Arc<Cr>| Declared {
+                spec: Arc::clone(&cr.spec),
+                digest: cr.digest,
+                paused: false,
+                wave,
+            };
             agent.results.push(if site.deleted {
                 Input::Deleted
             } else {

@@ -353,6 +353,7 @@ fn illegal_step(rule: Rule, view: &View, desired: &Desired) -> Option<Result<(),
         | Rule::I26
         | Rule::I27
         | Rule::I28
+        | Rule::I29
         | Rule::I30 => {
             return None;
         }

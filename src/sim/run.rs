@@ -80,12 +80,12 @@ impl Summary {
         }
     }
 
-    /// Rules that never refused anything: these histories would not reveal if they were missing. I22 is about several
+    /// Rules that never refused anything: these histories would not reveal if they were missing. I22 and I29 are about several
     /// federations, and a history has one.
     pub fn silent_rules(&self) -> Vec<String> {
         Rule::ALL
             .iter()
-            .filter(|rule| **rule != Rule::I22)
+            .filter(|rule| !matches!(rule, Rule::I22 | Rule::I29))
             .map(ToString::to_string)
             .filter(|rule| self.refusals.get(rule).is_none_or(|n| *n == 0))
             .collect()

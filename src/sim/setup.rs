@@ -82,6 +82,10 @@ pub struct SiteSetup {
     pub lacks_etcd: bool,
     /// The version that exits at its start here.
     pub broken_etcd: Option<&'static str>,
+    /// The queue of rollouts, if it is shared with the etcds of other worlds.
+    pub rollouts: Option<quorate_core::restart::rollout::queue::Rollouts>,
+    /// The annotation `quorate.dev/wave`.
+    pub wave: Option<u16>,
     /// The version whose image cannot be pulled here.
     pub broken_image: Option<&'static str>,
     /// Its record cannot be written.

@@ -215,6 +215,9 @@ logLevel: {{ .Values.logLevel | quote }}
 {{- with .Values.keepDeletedBackups }}
 keepDeletedBackups: {{ . | quote }}
 {{- end }}
+{{- with .Values.rollouts }}
+rollouts: {{ . | toJson }}
+{{- end }}
 {{- with .Values.placementAfter }}
 placementAfter: {{ . | quote }}
 {{- end }}

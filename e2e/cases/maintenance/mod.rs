@@ -1,5 +1,6 @@
 //! Planned work on a running etcd: restarts, upgrades, defragmentation, rotations, hibernation.
 
+mod fleet;
 mod hibernate;
 mod overlaps;
 mod rolling_restart;
@@ -13,6 +14,7 @@ mod window;
 use quorate_harness::case::Cases;
 
 pub(crate) const CASES: &[Cases] = &[
+    fleet::CASES,
     hibernate::CASES,
     overlaps::CASES,
     rolling_restart::CASES,

@@ -1,7 +1,6 @@
 //! etcd changes its version under load: `make day2`.
 
 use std::fs::File;
-use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Context as _, Result, ensure};
 use etcd_client::UserAddOptions;
@@ -16,7 +15,7 @@ use quorate_snapshot::bolt::Edit;
 use quorate_snapshot::inspect;
 
 use crate::support::planned::{self, GAPS, end};
-use crate::support::versions::{begin, install, programs, reach, running, want};
+use crate::support::versions::{begin, install, program_that_exits, programs, reach, running, want};
 use quorate_harness::federation::TestFederation;
 
 pub(super) const CASES: Cases = Cases::of(
@@ -234,13 +233,7 @@ fn newer_backup(minor: Minor) -> Result<Outcome> {
 /// The new program passes the check and then exits, as 3.6 does on data with keys of the v2 API.
 fn rollback(minor: Minor) -> Result<Outcome> {
     on_sites(minor, &THREE, |sites| async move {
-        let broken = sites.folder().join("broken");
-        std::fs::create_dir(&broken)?;
-        std::fs::write(
-            broken.join("etcd"),
-            "#!/bin/sh\necho 'etcd Version: 3.6.16'\n[ \"$1\" = --version ]\n",
-        )?;
-        std::fs::set_permissions(broken.join("etcd"), std::fs::Permissions::from_mode(0o755))?;
+        let broken = program_that_exits(&sites)?;
         let real = etcd(Minor::V3_6)?;
         let federation = begin(sites, minor).await?;
         let (members, begun) = (federation.members(), federation.now());

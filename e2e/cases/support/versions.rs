@@ -1,6 +1,6 @@
 //! Sites with several programs of etcd, and changes of the version.
 
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -27,6 +27,15 @@ pub(crate) fn install(sites: &Sites, names: &[&str], version: &str, folder: &Pat
         symlink(folder, place)?;
     }
     Ok(())
+}
+
+/// A folder with an etcd 3.6 that passes the check of its version, and exits when it is started.
+pub(crate) fn program_that_exits(sites: &Sites) -> Result<PathBuf> {
+    let folder = sites.folder().join("broken");
+    std::fs::create_dir(&folder)?;
+    std::fs::write(folder.join("etcd"), "#!/bin/sh\necho 'etcd Version: 3.6.16'\n[ \"$1\" = --version ]\n")?;
+    std::fs::set_permissions(folder.join("etcd"), std::fs::Permissions::from_mode(0o755))?;
+    Ok(folder)
 }
 
 /// Gives each site a folder of its own for etcd's programs, with this minor. Call it before the agents start.

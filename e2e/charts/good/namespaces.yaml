@@ -24,4 +24,5 @@ protection:
   enabled: true
 placementAfter: 30s
 keepDeletedBackups: 720h
+rollouts: {atOnce: 8, trustedNamespaces: [team-a]}
 logLevel: info,quorate_agent=debug

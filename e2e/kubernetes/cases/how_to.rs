@@ -105,7 +105,8 @@ fn daily_work(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured
             ("operate/connect-applications.md", &["orders-etcd", "username"]),
             ("operate/resources.md", &["512Mi"]),
             ("operate/drains.md", &["drained", HEALTHY]),
-            ("operate/space.md", &["DB SIZE", HEALTHY]),
+            ("operate/space.md", &["DB SIZE", "DELETES BEFORE", HEALTHY]),
+            ("operate/fleet.md", &["annotated", HEALTHY]),
             ("operate/maintenance-windows.md", &[HEALTHY]),
             ("operate/hibernate.md", &["ibernated", HEALTHY]),
         ];

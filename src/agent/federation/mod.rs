@@ -23,6 +23,7 @@ use quorate_core::controller::{
     Command, Controller, Ids, Input, Names, Note, Published, Reply, RequestId, Turn, Write, Written,
 };
 use quorate_core::report::SaveReport;
+use quorate_core::restart::rollout::queue::Rollouts;
 use quorate_link::clock::Clock;
 use quorate_link::shutdown::Shutdown;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -49,6 +50,8 @@ pub struct Settings {
     pub placement_after_ms: u64,
     /// The etcd clusters that are bootstrapping at this site.
     pub bootstrap_limit: BootstrapLimit,
+    /// The changes of version and settings at this site.
+    pub rollouts: Rollouts,
     /// The local backup store; none if this site keeps no backups.
     pub local_backups: Option<LocalBackups>,
     /// The source of fresh ids.
@@ -101,12 +104,13 @@ impl<T: Runtime, R: Records> Federation<T, R> {
         ports: Ports<T, R>,
         metrics: Arc<Metrics>,
     ) -> (Self, Handle) {
-        let Settings { placement_after_ms, bootstrap_limit, local_backups, ids } = settings;
+        let Settings { placement_after_ms, bootstrap_limit, rollouts, local_backups, ids } = settings;
         let (sender, inbox) = mpsc::channel(INBOX);
         let (published, watch) = watch::channel(Arc::new(Published::new(&names)));
         let handle = Handle::new(sender, watch, local_backups.clone());
         let backups = local_backups.as_ref().map(LocalBackups::path);
-        let settings = quorate_core::controller::Settings { placement_after_ms, bootstrap_limit, backups };
+        let settings =
+            quorate_core::controller::Settings { placement_after_ms, bootstrap_limit, rollouts, backups };
         let (now, loaded) = (ports.clock.now_ms(), ports.records.load().await);
         let controller = Controller::new(names.clone(), settings, ids, loaded, now);
         if let Some(why) = controller.missing() {

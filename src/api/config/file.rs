@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::kubernetes::KubernetesFile;
+use super::rollouts::RolloutsFile;
 use super::{Cidr, ConfigError, Discovery, Peer, Ports, SiteConfig, discovery, duration};
 use crate::problem::{Problem, nearest};
 use crate::schema;
@@ -69,6 +70,9 @@ struct File {
     /// `h`, such as `720h`. Default: until a living federation needs the room.
     /// A change requires a restart of the agent; members keep running.
     keep_deleted_backups: Option<String>,
+    /// Limits for changes of the version or the settings of many etcds. A change requires a restart of the agent; members
+    /// keep running.
+    rollouts: RolloutsFile,
     /// The log level: `error`, `warn`, `info`, `debug` or `trace`, or a list such as `info,quorate_agent=debug`.
     /// Default: `info`. A change requires a restart of the agent; members keep running.
     log_level: Option<String>,
@@ -315,6 +319,7 @@ impl Reader {
             peer_cidrs,
             placement_after,
             keep_deleted_backups,
+            rollouts,
             log_level,
             kubernetes,
         } = file;
@@ -348,6 +353,8 @@ impl Reader {
         let log_level = self.level(log_level);
         let kubernetes =
             kubernetes.and_then(|section| section.check(&mut |path, message| self.wrong(path, message)));
+        let is_seed = kubernetes.as_ref().is_some_and(|section| section.gardener.is_some());
+        let rollouts = rollouts.check(is_seed, &mut |path, message| self.wrong(path, message));
         Some(SiteConfig {
             site: site?,
             region,
@@ -366,6 +373,7 @@ impl Reader {
             peer_cidrs,
             placement_after: placement_after?,
             keep_deleted_backups,
+            rollouts,
             log_level,
             kubernetes,
         })

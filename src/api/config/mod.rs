@@ -8,12 +8,14 @@ mod duration;
 mod file;
 mod kubernetes;
 mod ports;
+mod rollouts;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_core::id::{FederationKey, PeerUrl, SiteName, Slot, ZoneName};
+use quorate_core::restart::rollout::queue::Limits;
 use serde::Serialize;
 
 pub use cidr::Cidr;
@@ -84,6 +86,8 @@ pub struct SiteConfig {
     /// How long the backups of a deleted federation stay; none = until their room is needed.
     #[serde(serialize_with = "duration::write_some", skip_serializing_if = "Option::is_none")]
     pub keep_deleted_backups: Option<Duration>,
+    /// How many etcds change at a time, and when a change is halted.
+    pub rollouts: Limits,
     /// A level, or a list of `target=level`.
     pub log_level: String,
     /// Settings for an agent in a Kubernetes cluster; none = members are processes on this machine.

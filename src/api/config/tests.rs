@@ -34,6 +34,21 @@ fn a_good_file_is_read_and_the_rest_is_default() {
 }
 
 #[test]
+fn the_limits_of_rollouts_are_checked() {
+    let with =
+        |section: &str| parse(&format!("{GOOD}rollouts: {{{section}}}\n")).map_err(|error| error.to_string());
+    let limits = with("atOnce: 9, trustedNamespaces: [ops, '*']").unwrap().rollouts;
+    assert_eq!((limits.at_once, limits.halt_after, limits.trusted_namespaces.len()), (9, 2, 2));
+    for (section, path) in [
+        ("atOnce: 0", "atOnce"),
+        ("haltAfter: 0", "haltAfter"),
+        ("trustedNamespaces: ['shoot-*']", "trustedNamespaces[0]"),
+    ] {
+        assert!(with(section).unwrap_err().contains(&format!("rollouts.{path}")), "{section}");
+    }
+}
+
+#[test]
 fn a_peer_url_has_the_slot_the_domain_and_the_port() {
     let mut config = parse(GOOD).unwrap();
     let key = FederationKey { namespace: "etcd".parse().unwrap(), name: "main".parse().unwrap() };

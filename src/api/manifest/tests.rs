@@ -81,6 +81,21 @@ fn a_pause_is_no_part_of_what_sites_agree_on() {
 }
 
 #[test]
+fn a_wave_is_a_whole_number_with_or_without_quotes() {
+    let (_, content) = corpus("good").into_iter().next().unwrap();
+    let wave = |value: &str| {
+        let line = format!("namespace: etcd, annotations: {{quorate.dev/wave: {value}}}}}");
+        parse(&content.replacen("namespace: etcd}", &line, 1))
+            .map(|all| all[0].wave)
+            .map_err(|error| error.to_string())
+    };
+    assert_eq!(["'0'", "7", "null"].map(wave), [Ok(0), Ok(7), Ok(1)]);
+    for value in ["first", "-1", "1.5", "65536", "''", "[1]"] {
+        assert!(wave(value).unwrap_err().contains("is no whole number from 0 to 65535"), "{value}");
+    }
+}
+
+#[test]
 fn a_value_has_one_digest_however_it_is_written() {
     let digest = |field: &str, value: &str| {
         let line = field.replace("VALUE", value);

@@ -155,6 +155,8 @@ pub struct Declared {
     pub digest: Digest,
     /// It pauses the federation.
     pub paused: bool,
+    /// Its wave in the rollouts of this site.
+    pub wave: u16,
 }
 
 /// The state of the local members.

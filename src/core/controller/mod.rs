@@ -28,6 +28,7 @@ use crate::federation::track::Tracker;
 use crate::federation::view::Opening;
 use crate::id::{FederationKey, IncarnationId, SiteName};
 use crate::reason::Reason;
+use crate::restart::rollout::queue::Rollouts;
 use agree::bootstrap_limit::BootstrapLimit;
 pub use command::{
     Action, Command, Comparison, Granted, Moment, Note, Publication, RemovalNotice, Sponsorship, Supervised,
@@ -139,6 +140,8 @@ pub struct Settings {
     pub placement_after_ms: u64,
     /// The etcd clusters that are bootstrapping at this site.
     pub bootstrap_limit: BootstrapLimit,
+    /// The changes of version and settings at this site.
+    pub rollouts: Rollouts,
     /// The folder of the local backups; none if this site keeps none.
     pub backups: Option<String>,
 }
@@ -187,6 +190,7 @@ pub struct Controller {
     authenticating: Option<members::client_auth::Authenticating>,
     vouching: members::vouch::Vouching,
     restarts: maintenance::restart::Restarts,
+    rolling: maintenance::rollout::Rolling,
     updating: maintenance::upgrade::Updating,
     space: maintenance::space::Reclaiming,
     hibernating: Option<Box<maintenance::hibernate::Hibernating>>,
@@ -211,6 +215,9 @@ impl Controller {
         let (record, missing) = durable::Stored::of(&names.federation, loaded);
         Self {
             tracker: Tracker::new(names.site.clone(), names.federation.clone(), now),
+            rolling: maintenance::rollout::Rolling::new(
+                settings.rollouts.enter(names.federation.clone(), now),
+            ),
             names,
             settings,
             fresh,
@@ -397,6 +404,7 @@ impl Controller {
             && self.missing.is_none()
             && self.rounds.is_empty()
             && self.restarts.is_idle(self.last.reconciled_at)
+            && !self.rolling.has_news(self.now)
             && !self.specs.wanting()
             && !self.awaits_roots()
             && !self.has_standby()

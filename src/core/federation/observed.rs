@@ -549,6 +549,9 @@ pub struct SiteObservation {
     /// A local member has exited with the effective options, and has gone back to earlier ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<Box<Rejected>>,
+    /// What it has decided about the change that is due, as the site of the executor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Box<Verdict>>,
     /// Its agent signs and accepts sponsored peer certificates; see [`crate::trust`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sponsoring: bool,
@@ -572,6 +575,15 @@ pub struct Requested {
     pub revision: Option<u64>,
     /// The sites that need the same spec.
     pub sites: Vec<SiteName>,
+}
+
+/// Whether a change of version or settings may begin (rule I29).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// It does not begin yet.
+    Held(Reason),
+    /// The change of this generation has its place.
+    Admitted(Generation),
 }
 
 /// The exit of a member with the options of a spec.
@@ -712,6 +724,7 @@ impl SiteObservation {
             reclaims: Vec::new(),
             hibernation: None,
             rejected: None,
+            rollout: None,
             sponsoring: false,
             admission: None,
             standby: None,

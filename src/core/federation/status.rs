@@ -249,6 +249,13 @@ pub struct WorkStatus {
     pub waits_for: Option<String>,
 }
 
+impl WorkStatus {
+    /// Whether it waits for this reason.
+    pub fn is_waiting(&self, code: crate::reason::Code) -> bool {
+        self.waits_for.as_ref().is_some_and(|text| text.contains(code.name()))
+    }
+}
+
 /// One line of the plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

@@ -244,6 +244,9 @@ pub struct Maintenance {
     /// All members are to be stopped.
     #[serde(default)]
     pub hibernates: bool,
+    /// Why the executor lets no change of version or settings begin (rule I29).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<Reason>,
 }
 
 impl Maintenance {
@@ -258,6 +261,7 @@ impl Maintenance {
             unix_s,
             opening,
             hibernates: spec.hibernates(),
+            held: None,
         }
     }
 }

@@ -98,7 +98,11 @@ fn planned_work(view: &View, desired: &Desired) -> Decision {
             let full = space::alarms(view).next().filter(|_| next.is_none());
             let refusal =
                 served::accepted(view).and_then(|()| space::quota(view, desired.options.quota_bytes)).err();
-            refusal.or_else(|| Some(alarm::reason(view, *full?))).map_or(Decision::Done, Decision::Refuse)
+            let halted = desired.maintenance.held.clone().filter(|held| held.code == Code::RolloutHalted);
+            refusal
+                .or_else(|| Some(alarm::reason(view, *full?)))
+                .or(halted)
+                .map_or(Decision::Done, Decision::Refuse)
         }
     }
 }

@@ -222,6 +222,9 @@ impl Code {
             Self::OutsideWindow => {
                 "drains, membership changes and a full database do not wait; all other restarts do"
             }
+            Self::RolloutWaits | Self::RolloutHalted => {
+                "the members keep their version and settings; drains, repairs and membership changes do not wait"
+            }
             Self::DefragmentationPending => {
                 "the member is restarted, and etcd rewrites its database before it serves again"
             }
@@ -537,6 +540,8 @@ impl Code {
             | Self::EtcdRefused
             | Self::Soaking
             | Self::OutsideWindow
+            | Self::RolloutWaits
+            | Self::RolloutHalted
             | Self::HibernationBackup
             | Self::Hibernating
             | Self::Hibernated

@@ -36,12 +36,13 @@ pub enum Rule {
     I26,
     I27,
     I28,
+    I29,
     I30,
 }
 
 impl Rule {
     /// Every rule, in order.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 30] = [
         Self::I1,
         Self::I2,
         Self::I3,
@@ -70,6 +71,7 @@ impl Rule {
         Self::I26,
         Self::I27,
         Self::I28,
+        Self::I29,
         Self::I30,
     ];
 
@@ -112,6 +114,7 @@ impl Rule {
             Self::I26 => "the old sites stop when they learn of a promotion, and keep their last writes",
             Self::I27 => "leadership moves to a voter that has been strictly better for a while",
             Self::I28 => "a stuck etcd is restarted before a recovery is considered",
+            Self::I29 => "a site changes few etcds at a time, and stops a change that others have rejected",
             Self::I30 => "no member is stopped for a restore before its replacement is proven",
         }
     }

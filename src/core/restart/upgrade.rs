@@ -42,6 +42,7 @@ pub const fn lasts(code: Code) -> bool {
             | Code::EtcdOtherVersion
             | Code::EtcdTooOld
             | Code::OptionsRejected
+            | Code::RolloutHalted
     )
 }
 
@@ -146,7 +147,7 @@ fn gate(view: &View, desired: &Desired, first: &MemberView) -> Result<Move, Reas
     if desired.update.stable_ms < need_ms {
         return Err(about(Code::Soaking, first).numbers(0, need_ms.div_ceil(1_000)));
     }
-    Ok(step)
+    desired.maintenance.held.clone().map_or(Ok(step), Err)
 }
 
 /// What refuses the change whatever the sites have installed.

@@ -4,6 +4,7 @@ mod bootstrap;
 mod changes;
 mod deletion;
 mod evictions;
+mod fleet;
 mod half_broken;
 mod hibernation;
 mod leaving;
@@ -65,10 +66,15 @@ impl Play {
 
     /// The same beside an external etcd with so many voters, at the first site.
     fn beside(sites: &[&str], external: usize) -> Self {
-        let name = |name| ObjectName::new(name).unwrap();
+        Self::named(("etcd", "main"), sites, external)
+    }
+
+    /// The same with another namespace and name.
+    fn named((namespace, name): (&str, &str), sites: &[&str], external: usize) -> Self {
+        let [namespace, name] = [namespace, name].map(|name| ObjectName::new(name).unwrap());
         let scenario = Scenario {
             name: "script",
-            key: FederationKey { namespace: name("etcd"), name: name("main") },
+            key: FederationKey { namespace, name },
             names: sites.iter().map(|name| site(name)).collect(),
             first: None,
             current: None,

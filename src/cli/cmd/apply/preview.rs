@@ -79,7 +79,7 @@ impl Preview {
         document: String,
         place: ManifestFile,
     ) -> Self {
-        let Manifest { key, spec, digest, layout, paused: _, workloads: _ } = manifest;
+        let Manifest { key, spec, digest, layout, paused: _, wave: _, workloads: _ } = manifest;
         let draft = Draft { spec: &spec, digest, layout: &layout };
         let alive = report.and_then(|report| report.view.as_ref().zip(report.desired.as_ref()));
         let (view, desired) = match alive {

@@ -26,15 +26,16 @@ pub(crate) struct LocalSpec {
     pub(crate) spec: Arc<Spec>,
     pub(crate) digest: Digest,
     pub(crate) paused: bool,
+    pub(crate) wave: u16,
     pub(crate) layout: Arc<Layout>,
     pub(super) lost_members: Vec<MemberId>,
 }
 
 /// None if the spec has no valid layout.
 fn own(declared: Declared) -> Option<LocalSpec> {
-    let Declared { spec, digest, paused } = declared;
+    let Declared { spec, digest, paused, wave } = declared;
     let (layout, lost_members) = (Arc::new(spec.layout().ok()?), spec.lost_members().collect());
-    Some(LocalSpec { spec, digest, paused, layout, lost_members })
+    Some(LocalSpec { spec, digest, paused, wave, layout, lost_members })
 }
 
 /// The slots that other sites offer.
@@ -113,6 +114,9 @@ impl Controller {
             self.settings.bootstrap_limit.advance(&self.names.federation, members, voters, self.now);
             self.restarts.tokens.note(&view, self.now);
             self.updating.note(&view, &mut desired, self.now);
+            desired.maintenance.held = None;
+            self.follow_rollout(Some((&view, &desired)));
+            desired.maintenance.held.clone_from(&self.rolling.held);
             let decision = self.explained(plan::next(&view, &desired), &view);
             let decision = self.after_audit(decision, &view, &desired);
             self.last.decision = self.restarts.tokens.held(decision, &view, self.now);
@@ -126,6 +130,7 @@ impl Controller {
             self.take_over(&view, self.last.placement);
         } else {
             self.set_view(None);
+            self.follow_rollout(None);
             self.last.active = !rests;
         }
         if !self.last.active {
@@ -236,7 +241,10 @@ impl Controller {
             options: self.options()?,
             restarting: self.restarts.tokens.running(self.now),
             update: self.updating.desired(&effective.spec, self.now),
-            maintenance: Maintenance::of(&effective.spec, self.facts.unix_s, self.opening.clone()),
+            maintenance: Maintenance {
+                held: self.rolling.held.clone(),
+                ..Maintenance::of(&effective.spec, self.facts.unix_s, self.opening.clone())
+            },
         })
     }
 
@@ -368,7 +376,8 @@ impl Controller {
             && view.learners().next().is_none();
         // Only the frequent probes renew the reports that a step waits for.
         let stale = self.last.decision.reason().is_some_and(|reason| reason.code == Code::MatrixStale);
-        let blocked = self.updating.blocked && self.last.decision.step().is_none() && !stale;
+        let blocked =
+            (self.updating.blocked || self.rolling.waits()) && self.last.decision.step().is_none() && !stale;
         let decided = !view.own_leads || blocked || matches!(self.last.decision, Decision::Done);
         !up_to_date
             || desired.pending.is_some()

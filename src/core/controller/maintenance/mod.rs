@@ -5,6 +5,7 @@ pub(super) mod backups;
 pub(super) mod hibernate;
 mod leader;
 pub(super) mod restart;
+pub(super) mod rollout;
 pub(super) mod space;
 pub(super) mod upgrade;
 mod upkeep;

@@ -458,6 +458,8 @@ impl Controller {
             || matches!(self.last.decision, Decision::Step(_));
         let Some(view) = self.last.view.as_ref() else { return Err(Code::QuorumLost.into()) };
         let open = if request.windowed { self.window() } else { Ok(()) };
+        let open =
+            open.and_then(|()| if request.spare { Ok(()) } else { self.has_place_for(view, request.member) });
         let pauses = |(desired, m)| !request.spare && restart::may_pause_writes(view, &desired, m);
         let pauses = self.desired().zip(view.member(request.member)).is_some_and(pauses);
         let margin = usize::from(!pauses);

@@ -117,7 +117,7 @@ impl Controller {
         }
         self.take_back(view, desired);
         self.announce(view, desired);
-        self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow));
+        self.updating.blocked = matches!(&next, Some(Err(reason)) if upgrade::lasts(reason.code) || matches!(reason.code, Code::UpdatePaused | Code::OutsideWindow | Code::RolloutWaits));
         match next {
             Some(Ok(step)) => self.go_on(view, desired, step),
             // Without a leader the view has no members.

@@ -254,6 +254,7 @@ impl Controller {
             reclaims: self.space.published(),
             hibernation: self.hibernation(),
             rejected: self.rejected().cloned().map(Box::new),
+            rollout: self.rollout_verdict(),
             sponsoring: !self.facts.roots.peers.is_empty(),
             sponsor: self.sponsor().cloned(),
             admission: self.admission(),
