@@ -1969,6 +1969,12 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  stoppedMembers:
+                    description: The ids of the members that were stopped permanently. Their data are kept.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
                 type: object
               sites:
                 description: The sites as seen from this cluster.

@@ -101,6 +101,12 @@ fn halted(minor: Minor) -> Result<Outcome> {
             "{untouched:?}, and before {before:?}"
         );
         apply(operator, minor, &minor.to_string())?;
-        until(operator, &problems, <[Status]>::is_empty).await.map(drop)
+        // The two keep a warning about their exits.
+        let rejected = named(&all, Code::OptionsRejected);
+        let is_over = |now: &[Status]| {
+            now.iter().map(|one| one.name.as_str()).collect::<BTreeSet<_>>() == rejected
+                && now.iter().all(|one| one.decision == "Done")
+        };
+        until(operator, &problems, is_over).await.map(drop)
     })
 }

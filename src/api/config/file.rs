@@ -171,7 +171,10 @@ keys! {
     PeerCidrs "peerCIDRs" "QUORATE_PEER_CIDRS";
     PlacementAfter "placementAfter" "QUORATE_PLACEMENT_AFTER";
     KeepDeletedBackups "keepDeletedBackups" "QUORATE_KEEP_DELETED_BACKUPS";
-    LogLevel "logLevel" "QUORATE_LOG_LEVEL";
+        RolloutsAtOnce "rollouts.atOnce" "QUORATE_ROLLOUTS_AT_ONCE";
+    RolloutsHaltAfter "rollouts.haltAfter" "QUORATE_ROLLOUTS_HALT_AFTER";
+    RolloutsTrustedNamespaces "rollouts.trustedNamespaces" "QUORATE_ROLLOUTS_TRUSTED_NAMESPACES";
+LogLevel "logLevel" "QUORATE_LOG_LEVEL";
 }
 
 /// A value from outside the file: the key that it overrides, and its origin for messages.
@@ -269,6 +272,9 @@ impl Reader {
             Key::PeerCidrs => file.peer_cidrs = list(),
             Key::PlacementAfter => file.placement_after = text(),
             Key::KeepDeletedBackups => file.keep_deleted_backups = text(),
+            Key::RolloutsAtOnce => file.rollouts.at_once = self.number(key, value, "a number of etcds"),
+            Key::RolloutsHaltAfter => file.rollouts.halt_after = self.number(key, value, "a number of etcds"),
+            Key::RolloutsTrustedNamespaces => file.rollouts.trusted_namespaces = list(),
             Key::LogLevel => file.log_level = text(),
             Key::PortAgent => file.ports.agent = self.port(key, value),
             Key::PortMember => file.ports.member = self.port(key, value),
@@ -293,11 +299,15 @@ impl Reader {
     }
 
     fn port(&mut self, key: Key, value: &str) -> Option<u16> {
-        let port = value.parse().ok();
-        if port.is_none() {
-            self.wrong(key.path(), format!("{value:?} is not a port"));
+        self.number(key, value, "a port")
+    }
+
+    fn number(&mut self, key: Key, value: &str, what: &str) -> Option<u16> {
+        let number = value.parse().ok();
+        if number.is_none() {
+            self.wrong(key.path(), format!("{value:?} is not {what}"));
         }
-        port
+        number
     }
 
     fn check(&mut self, file: File) -> Option<SiteConfig> {

@@ -131,3 +131,6 @@ pub fn due(view: &View, desired: &Desired, has_place: bool) -> Option<Change> {
     };
     Some(Change { items, stage })
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,7 @@ use crate::membership::scenario::Story;
 const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
 
 /// Three healthy voters with the options of the spec; 1 leads.
-fn three() -> (View, Desired) {
+pub(super) fn three() -> (View, Desired) {
     let story = Story::read(THREE);
     let (view, mut desired) = (story.view(), story.desired());
     desired.options = view.members[0].options.clone().unwrap();
@@ -22,7 +22,7 @@ fn fragment(m: &mut MemberView) {
     m.space = Space { size: 200 << 20, in_use: 0, volume };
 }
 
-fn close_window(desired: &mut Desired) {
+pub(super) fn close_window(desired: &mut Desired) {
     desired.maintenance.opening = Some(Opening { unix_s: u64::MAX, text: "later".into() });
 }
 

@@ -15,7 +15,7 @@ use crate::catalogue::Listed;
 use crate::usage::prefix;
 
 /// The bytes of names that are summed up in memory. A key that is written all the time then reaches the disk rarely.
-const CACHE: usize = if cfg!(test) { 1 << 10 } else { 2 << 20 };
+const CACHE: usize = if cfg!(test) { 1 << 10 } else { 256 << 10 };
 
 /// Changes that one file provides, or that none does.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -33,6 +33,16 @@ fn case(runs: [&str; 3], wanted: &str) -> Case {
     case
 }
 
+#[test]
+fn a_downgrade_is_not_enabled_without_a_place() {
+    use crate::restart::rollout::{Stage, due};
+    let Case { view, mut desired } = case(["3.6"; 3], "3.5");
+    (desired.update.allow_downgrade, desired.max_backup_age_s) = (true, None);
+    assert_eq!(due(&view, &desired, false).unwrap().stage, Stage::Ready);
+    desired.maintenance.held = Some(Code::RolloutWaits.into());
+    assert_eq!(next(&view, &desired), Some(Err(Code::RolloutWaits.into())));
+}
+
 impl Case {
     /// The sites are east, north, west.
     fn finds(&mut self, site: usize, found: Result<Version, Reason>) {
