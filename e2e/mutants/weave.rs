@@ -100,13 +100,18 @@ fn changed(text: &str, body: Range<usize>, mutant: &Mutant) -> String {
     [&text[body.start..mutant.place.start], &mutant.replacement, &text[mutant.place.end..body.end]].concat()
 }
 
-/// Where the body of a function begins: at the first brace after its comments and attributes.
+/// Where the body of a function begins: at the first brace after its comments, attributes and parameters.
 fn body_of(function: &str) -> Option<usize> {
     let mut at = 0;
     for line in function.split_inclusive('\n') {
         let text = line.trim_start();
         if !text.starts_with("//") && !text.starts_with('#') {
-            return function[at..].find('{').map(|brace| at + brace);
+            let mut depth = 0;
+            let opens_body = |letter| {
+                depth += i32::from(letter == '(') - i32::from(letter == ')');
+                letter == '{' && depth == 0
+            };
+            return function[at..].find(opens_body).map(|brace| at + brace);
         }
         at += line.len();
     }
