@@ -15,6 +15,9 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for memory: a mutant that allocates without end is noticed as well.
 const MEMORY: &str = "--as=4294967296";
 
+/// It takes as long as all other tests together, for each survivor. Smaller fleets reach the same code.
+const LEFT_OUT: &str = "::of_200_etcds_";
+
 struct Test {
     program: PathBuf,
     name: String,
@@ -39,6 +42,7 @@ impl Trials {
                 list.lines().filter_map(|line| Some((program, line.strip_suffix(": test")?.to_owned()))),
             );
         }
+        names.retain(|(_, name)| !name.contains(LEFT_OUT));
         let tests = Mutex::new(Vec::new());
         side_by_side(names.len(), |i| {
             let (program, name) = &names[i];

@@ -417,6 +417,44 @@ fn the_distance_is_measured_before_and_written_down_with_the_ballot() {
 }
 
 #[test]
+fn the_distance_to_a_standby_does_not_count_and_that_to_an_earlier_seed_does() {
+    let mut w =
+        World::new(serde_json::json!({"clusters": [{"name": "a"}, {"name": "far", "role": "Standby"}]}));
+    let (a, old) = (site("a"), site("old"));
+    w.links = vec![(a.clone(), site("far"), 150), (a.clone(), old.clone(), 40)];
+    let rtt_ms = |w: &World| w.ballot(&a, Uid(7), Epoch(1)).timing.unwrap().rtt_ms;
+    assert_eq!(rtt_ms(&w), 0);
+    w.records[0].1.seeds.insert(old);
+    assert_eq!(rtt_ms(&w), 40);
+}
+
+/// West was promoted with this epoch.
+fn superseded(epoch: u64) -> Box<crate::federation::standby::Superseded> {
+    use crate::federation::standby::{Promotion, Superseded};
+    let promotion = Promotion {
+        site: site("west"),
+        epoch: Epoch(epoch),
+        revision: crate::id::Revision(1),
+        lost: Vec::new(),
+    };
+    Box::new(Superseded { promotion, saved: true })
+}
+
+#[test]
+fn a_superseded_site_joins_the_new_etcd_once_its_members_are_fenced() {
+    let (mut w, east) = (three(), site("east"));
+    let old = learn(&bootstrapped(&w, 7), SEEDED);
+    let seeded = Seeded { epoch: Epoch(2), ..SEEDED };
+    w.put(&site("west"), Record { epoch: Epoch(2), seeded: Some(seeded), ..old.clone() });
+    let planned = crate::node::planned(&old, &w.layout.seed, IncarnationId(1), false);
+    let incarnations = vec![Incarnation { state: IncarnationState::Voter, ..planned }];
+    w.put(&east, Record { superseded: Some(superseded(2)), incarnations, ..old.clone() });
+    assert_eq!(w.next(&east), BallotMove::Fence);
+    w.put(&east, Record { superseded: Some(superseded(2)), ..old });
+    assert!(matches!(w.next(&east), BallotMove::Join(joining) if joining.seeded == seeded));
+}
+
+#[test]
 fn who_wrote_timers_waits_for_no_measurement() {
     let etcd = serde_json::json!({"heartbeatMs": 100, "electionMs": 1000});
     let spec = serde_json::json!({"clusters": [{"name": "a"}, {"name": "b"}, {"name": "c"}], "etcd": etcd});
@@ -544,6 +582,8 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
         retired: Some(Generation(1)),
         deleted: true,
         voters: Some(4),
+        lapsed: Some(Epoch(2)),
+        superseded: Some(superseded(2)),
         served: Some(Box::new(crate::served::Served {
             options: crate::federation::member::EtcdOptions::default(),
             rejected: None,

@@ -448,6 +448,21 @@ fn a_vote_does_not_hide_the_members_that_were_stopped_for_it() {
     };
     assert_eq!(counted(&voted), [true, false]);
     assert_eq!(left_of(&voted, &[]), None, "its supervisor is waited for");
+    let empty = Arc::new(Ballot { restore: None, ..Ballot::clone(&ballot) });
+    for vote in [None, Some(empty)] {
+        assert_eq!(counted(&Record { vote, ..voted.clone() }), [false, false]);
+    }
+    // Neither a seed nor a member that was never added proves a later etcd.
+    for (seed, member) in [(true, Some(MemberId(6))), (false, None)] {
+        let mut again = Record { epoch: Epoch(3), ..voted.clone() };
+        again.incarnations.push(Incarnation {
+            epoch: Epoch(2),
+            seed,
+            member,
+            ..voted.incarnations[0].clone()
+        });
+        assert_eq!(counted(&again), [true, false, seed]);
+    }
     let seeded = Seeded { epoch: Epoch(2), cluster: ClusterId(2), member: MemberId(9) };
     assert_eq!(counted(&ballot::learn(&voted, seeded)), [false, false]);
 }

@@ -92,6 +92,8 @@ fn applications_are_led_to_a_new_site_only_if_no_other_one_serves() {
     assert_eq!(led(&alone), [site("north")]);
     (0..2).for_each(|at| read_north(&mut view, at));
     assert_eq!(led(&view), [site("west"), site("north")]);
+    view.members[1].tiebreaker = true;
+    assert_eq!(led(&view), [site("north")]);
 }
 
 #[test]

@@ -50,6 +50,38 @@ fn a_spec_becomes_effective_with_a_quorum_of_voters_and_most_of_its_own_sites() 
 }
 
 #[test]
+fn a_spec_that_has_lost_its_primary_is_refused() {
+    let story = Story::read("wish a b c\npending a b c\nmember 1 a leader\nmember 2 b\nmember 3 c");
+    let is_refused = |unpromoted: Option<&str>, promoted: Option<&str>| {
+        let ([unpromoted, promoted], mut desired) =
+            ([unpromoted, promoted].map(|name| SiteName::new(name?).ok()), story.desired());
+        (desired.pending.as_mut().unwrap().unpromoted, desired.promoted) = (unpromoted, promoted);
+        next(&story.view(), &desired).reason().is_some_and(|reason| reason.code == Code::PromotionDropped)
+    };
+    assert!(is_refused(Some("a"), Some("a")));
+    assert!(
+        !is_refused(Some("b"), Some("a")) && !is_refused(None, Some("a")) && !is_refused(Some("a"), None)
+    );
+}
+
+#[test]
+fn a_role_is_refused_only_if_no_voter_would_serve() {
+    let story = Story::read("wish a b c\npending a b c\nmember 1 a leader\nmember 2 b\nmember 3 c");
+    let is_refused = |tiebreakers: &[&str], change: fn(&mut View)| {
+        let (mut view, mut desired) = (story.view(), story.desired());
+        desired.pending.as_mut().unwrap().tiebreakers =
+            tiebreakers.iter().map(|name| SiteName::new(name).unwrap()).collect();
+        change(&mut view);
+        last_to_serve(&view, &desired.pending.unwrap().tiebreakers).is_some()
+    };
+    assert!(is_refused(&["a", "b", "c"], |_| {}) && !is_refused(&["a", "b"], |_| {}));
+    assert!(is_refused(&["a", "b"], |view| view.members[2].tiebreaker = true));
+    assert!(!is_refused(&["a", "b", "c"], |view| {
+        view.members[2].slot = Some(crate::id::Slot::external(&view.me, MemberId(3)));
+    }));
+}
+
+#[test]
 fn a_new_voter_whose_data_differ_goes_at_once_and_an_old_one_does_not() {
     assert_eq!(first(&format!("{THREE} different\npromoted 3"), |_| {}), "Remove 3 RollBack/3");
     let old = THREE.replace("2 west", "2 west different");

@@ -258,6 +258,10 @@ fn leadership_goes_to_a_close_voter_with_a_future() {
     };
     assert_eq!(next("member 2 x\nmember 3 b lag=9"), Some(3));
     assert_eq!(next("member 2 x"), Some(2), "better than nobody");
+    let story = Story::read("wish a b c\nmember 1 a leader\nmember 2 b\nmember 3 c lag=9");
+    let mut view = story.view();
+    view.members[1].tiebreaker = true;
+    assert_eq!(transferee(&view, &story.desired(), None).map(|m| m.id.0), Some(3));
     let moved = |to, change: fn(&mut MemberView)| {
         let step = StepKind::MoveLeader { to: MemberId(to) };
         verdict(i10_transferee, &step, |view, _| {

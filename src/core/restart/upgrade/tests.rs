@@ -81,6 +81,30 @@ const OLD: [&str; 3] = ["3.6"; 3];
 const AWAY: Liveness = Liveness::Unknown(Code::Starting);
 
 #[test]
+fn a_standby_that_answers_needs_the_program_too() {
+    let at_standby = |change: fn(&mut Case)| {
+        let mut case = case(OLD, "3.7");
+        let mut standby = case.view.sites[2].clone();
+        standby.name = crate::id::SiteName::new("x").unwrap();
+        case.desired.standby = Some(standby.name.clone());
+        case.view.sites.push(standby);
+        change(&mut case);
+        installed_at_standby(&case.view, &case.desired).map_err(|reason| reason.code)
+    };
+    assert_eq!(at_standby(|_| {}), Ok(()));
+    assert_eq!(at_standby(|case| case.finds(3, Err(Code::EtcdMissing.into()))), Err(Code::EtcdMissing));
+    assert_eq!(at_standby(|case| case.desired.options.version = "3.7.9".into()), Err(Code::VersionUnchecked));
+    let mut missing = case(OLD, "3.7");
+    let mut standby = missing.view.sites[2].clone();
+    standby.name = crate::id::SiteName::new("x").unwrap();
+    missing.view.sites.push(standby);
+    missing.finds(3, Err(Code::EtcdMissing.into()));
+    assert_eq!(missing.next(), case(OLD, "3.7").next());
+    missing.desired.standby = Some(missing.view.sites[3].name.clone());
+    assert_eq!(missing.next(), "EtcdMissing 0");
+}
+
+#[test]
 fn each_check_alone_holds_up_the_first_restart() {
     let reported = |change: fn(&mut Case)| case(OLD, "3.7").with(change).next();
     assert_eq!(reported(|_| {}), "Restart(2)");
