@@ -36,7 +36,6 @@ pub fn drafted(view: &View, desired: &Desired, draft: Draft<'_>) -> (View, Desir
     }
     probed(&mut view);
     desired.lost_members = spec.lost_members().collect();
-
     desired.exception.clone_from(&spec.exception);
     (desired.options.version, desired.update) = (crate::node::options(spec, None).version, Update::of(spec));
     for member in &mut view.members {
@@ -222,6 +221,16 @@ mod tests {
     }
 
     const THREE: &str = "wish east west north\nmember 1 east leader\nmember 2 west\nmember 3 north";
+
+    #[test]
+    fn a_draft_has_the_timers_that_were_measured_for_the_pending_spec() {
+        let story = Story::read(&format!("{THREE}\npending east west north"));
+        let (mut desired, spec) = (story.desired(), spec(&["east", "north", "south"]));
+        let timing = Some(crate::timing::Timing::from_rtt_us(90_000));
+        desired.pending.as_mut().unwrap().timing = timing;
+        let draft = Draft { spec: &spec, digest: Digest([7; 32]), layout: &spec.layout().unwrap() };
+        assert_eq!(drafted(&story.view(), &desired, draft).1.pending.unwrap().timing, timing);
+    }
 
     #[test]
     fn a_role_moves_only_while_another_voter_goes_on_serving() {

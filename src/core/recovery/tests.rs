@@ -255,6 +255,16 @@ fn the_newest_backup_of_a_reachable_site_is_restored() {
 }
 
 #[test]
+fn no_backup_is_restored_that_ends_before_the_confirmed_revision() {
+    let refusal = |least| {
+        let mut w = World::new(CONFIRM);
+        Arc::make_mut(&mut w.spec).restore.as_mut().unwrap().min_revision = Some(least);
+        w.at(0, snapshot).err().map(|reason| reason.code)
+    };
+    assert_eq!([20, 21].map(refusal), [None, Some(Code::PromotionLapsed)]);
+}
+
+#[test]
 fn a_restore_has_begun_only_under_its_uid_and_in_its_epoch() {
     for (uid, epoch, joins) in [(7, 2, true), (7, 1, false), (8, 2, false)] {
         let mut w = World::new(CONFIRM);
