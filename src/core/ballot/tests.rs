@@ -429,7 +429,7 @@ fn the_distance_to_a_standby_does_not_count_and_that_to_an_earlier_seed_does() {
 }
 
 /// West was promoted with this epoch.
-fn superseded(epoch: u64) -> Box<crate::federation::standby::Superseded> {
+fn superseded(epoch: u64) -> crate::federation::standby::Superseded {
     use crate::federation::standby::{Promotion, Superseded};
     let promotion = Promotion {
         site: site("west"),
@@ -437,7 +437,7 @@ fn superseded(epoch: u64) -> Box<crate::federation::standby::Superseded> {
         revision: crate::id::Revision(1),
         lost: Vec::new(),
     };
-    Box::new(Superseded { promotion, saved: true })
+    Superseded { promotion, saved: true }
 }
 
 #[test]
@@ -448,9 +448,9 @@ fn a_superseded_site_joins_the_new_etcd_once_its_members_are_fenced() {
     w.put(&site("west"), Record { epoch: Epoch(2), seeded: Some(seeded), ..old.clone() });
     let planned = crate::node::planned(&old, &w.layout.seed, IncarnationId(1), false);
     let incarnations = vec![Incarnation { state: IncarnationState::Voter, ..planned }];
-    w.put(&east, Record { superseded: Some(superseded(2)), incarnations, ..old.clone() });
+    w.put(&east, Record { superseded: Some(superseded(2).into()), incarnations, ..old.clone() });
     assert_eq!(w.next(&east), BallotMove::Fence);
-    w.put(&east, Record { superseded: Some(superseded(2)), ..old });
+    w.put(&east, Record { superseded: Some(superseded(2).into()), ..old });
     assert!(matches!(w.next(&east), BallotMove::Join(joining) if joining.seeded == seeded));
 }
 
@@ -583,7 +583,7 @@ fn a_higher_epoch_keeps_only_what_outlives_a_cluster() {
         deleted: true,
         voters: Some(4),
         lapsed: Some(Epoch(2)),
-        superseded: Some(superseded(2)),
+        superseded: Some(superseded(2).into()),
         served: Some(Box::new(crate::served::Served {
             options: crate::federation::member::EtcdOptions::default(),
             rejected: None,

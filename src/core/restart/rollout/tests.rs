@@ -70,7 +70,7 @@ fn it_is_ready_only_at_the_executor_and_only_if_a_token_would_be_granted() {
 #[test]
 fn every_site_sees_that_it_has_begun() {
     let admit = |view: &mut View, site, generation| {
-        report(view, site).rollout = Some(Box::new(Verdict::Admitted(generation)))
+        report(view, site).rollout = Some(Box::new(Verdict::Admitted(generation)));
     };
     assert_eq!(stage(|view, desired| admit(view, 1, desired.generation)), Stage::Trying);
     assert_eq!(stage(|view, _| admit(view, 1, Generation(99))), Stage::Ready);

@@ -111,7 +111,7 @@ fn a_higher_wave_waits_a_moment_for_the_commit_to_reach_a_lower_one() {
 }
 
 #[test]
-fn a_tenant_whose_changes_never_end_holds_up_no_other_for_ever() {
+fn a_tenant_whose_changes_never_end_delays_others_only_for_a_while() {
     let mut east = Site::new(1, &[]);
     east.set(&["a/1"], 1, Some(("new", Stage::Running)));
     east.set(&["a/2"], 0, Some(("other", Stage::Ready)));
