@@ -171,6 +171,54 @@ data:
       },
       "panels": [
         {
+          "id": 16,
+          "title": "Etcds that need a person",
+          "description": "What `quorate status --problems` lists. `quorate status NAMESPACE/NAME` shows the cause and the remedy.",
+          "type": "table",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 24,
+            "x": 0,
+            "y": 0
+          },
+          "fieldConfig": {
+            "defaults": {
+              "noValue": "none"
+            },
+            "overrides": []
+          },
+          "options": {
+            "showHeader": true
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "group by (federation, reason) (quorate_unresolved{federation=~\"$federation\"} == 1 or quorate_degraded{federation=~\"$federation\"} == 1 or label_replace(quorate_alarm{federation=~\"$federation\"} == 1, \"reason\", \"$1\", \"alarm\", \"(.*)\") or label_replace(quorate_voters_alive{federation=~\"$federation\"} < quorate_voters{federation=~\"$federation\"} unless on (federation) quorate_hibernated{federation=~\"$federation\"} == 1, \"reason\", \"VoterMissing\", \"\", \"\") or label_replace(quorate_backup_ready{federation=~\"$federation\"} == 0 and quorate_voters{federation=~\"$federation\"} > 0 unless quorate_backup_disabled{federation=~\"$federation\"} == 1 unless on (federation) quorate_hibernated{federation=~\"$federation\"} == 1, \"reason\", \"BackupMissing\", \"\", \"\") or label_replace(quorate_standby_ready{federation=~\"$federation\"} == 0 unless on (federation) quorate_hibernated{federation=~\"$federation\"} == 1, \"reason\", \"StandbyNotReady\", \"\", \"\"))",
+              "format": "table",
+              "instant": true
+            }
+          ],
+          "transformations": [
+            {
+              "id": "organize",
+              "options": {
+                "excludeByName": {
+                  "Time": true,
+                  "Value": true
+                }
+              }
+            }
+          ]
+        },
+        {
           "id": 1,
           "title": "Margin",
           "description": "Alive voters minus quorum. 0: no further loss is survived; negative: writes have stopped.",
@@ -183,7 +231,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 0
+            "y": 8
           },
           "fieldConfig": {
             "defaults": {
@@ -229,7 +277,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 0
+            "y": 8
           },
           "fieldConfig": {
             "defaults": {
@@ -285,7 +333,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 8
+            "y": 16
           },
           "fieldConfig": {
             "defaults": {
@@ -332,7 +380,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 8
+            "y": 16
           },
           "fieldConfig": {
             "defaults": {
@@ -379,7 +427,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 16
+            "y": 24
           },
           "fieldConfig": {
             "defaults": {
@@ -426,7 +474,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 16
+            "y": 24
           },
           "fieldConfig": {
             "defaults": {
@@ -473,7 +521,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 24
+            "y": 32
           },
           "fieldConfig": {
             "defaults": {
@@ -520,7 +568,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 24
+            "y": 32
           },
           "fieldConfig": {
             "defaults": {
@@ -567,7 +615,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 32
+            "y": 40
           },
           "fieldConfig": {
             "defaults": {
@@ -623,7 +671,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 32
+            "y": 40
           },
           "fieldConfig": {
             "defaults": {
@@ -670,7 +718,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 40
+            "y": 48
           },
           "fieldConfig": {
             "defaults": {
@@ -735,7 +783,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 40
+            "y": 48
           },
           "fieldConfig": {
             "defaults": {
@@ -800,7 +848,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 48
+            "y": 56
           },
           "fieldConfig": {
             "defaults": {
@@ -847,7 +895,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 48
+            "y": 56
           },
           "fieldConfig": {
             "defaults": {
@@ -903,7 +951,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 56
+            "y": 64
           },
           "fieldConfig": {
             "defaults": {

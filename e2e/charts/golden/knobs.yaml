@@ -269,6 +269,54 @@ data:
       },
       "panels": [
         {
+          "id": 16,
+          "title": "Etcds that need a person",
+          "description": "What `quorate status --problems` lists. `quorate status NAMESPACE/NAME` shows the cause and the remedy.",
+          "type": "table",
+          "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+          },
+          "gridPos": {
+            "h": 8,
+            "w": 24,
+            "x": 0,
+            "y": 0
+          },
+          "fieldConfig": {
+            "defaults": {
+              "noValue": "none"
+            },
+            "overrides": []
+          },
+          "options": {
+            "showHeader": true
+          },
+          "targets": [
+            {
+              "refId": "A",
+              "datasource": {
+                "type": "prometheus",
+                "uid": "${datasource}"
+              },
+              "expr": "group by (federation, reason) (quorate_unresolved{federation=~\"$federation\"} == 1 or quorate_degraded{federation=~\"$federation\"} == 1 or label_replace(quorate_alarm{federation=~\"$federation\"} == 1, \"reason\", \"$1\", \"alarm\", \"(.*)\") or label_replace(quorate_voters_alive{federation=~\"$federation\"} < quorate_voters{federation=~\"$federation\"} unless on (federation) quorate_hibernated{federation=~\"$federation\"} == 1, \"reason\", \"VoterMissing\", \"\", \"\") or label_replace(quorate_backup_ready{federation=~\"$federation\"} == 0 and quorate_voters{federation=~\"$federation\"} > 0 unless quorate_backup_disabled{federation=~\"$federation\"} == 1 unless on (federation) quorate_hibernated{federation=~\"$federation\"} == 1, \"reason\", \"BackupMissing\", \"\", \"\") or label_replace(quorate_standby_ready{federation=~\"$federation\"} == 0 unless on (federation) quorate_hibernated{federation=~\"$federation\"} == 1, \"reason\", \"StandbyNotReady\", \"\", \"\"))",
+              "format": "table",
+              "instant": true
+            }
+          ],
+          "transformations": [
+            {
+              "id": "organize",
+              "options": {
+                "excludeByName": {
+                  "Time": true,
+                  "Value": true
+                }
+              }
+            }
+          ]
+        },
+        {
           "id": 1,
           "title": "Margin",
           "description": "Alive voters minus quorum. 0: no further loss is survived; negative: writes have stopped.",
@@ -281,7 +329,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 0
+            "y": 8
           },
           "fieldConfig": {
             "defaults": {
@@ -327,7 +375,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 0
+            "y": 8
           },
           "fieldConfig": {
             "defaults": {
@@ -383,7 +431,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 8
+            "y": 16
           },
           "fieldConfig": {
             "defaults": {
@@ -430,7 +478,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 8
+            "y": 16
           },
           "fieldConfig": {
             "defaults": {
@@ -477,7 +525,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 16
+            "y": 24
           },
           "fieldConfig": {
             "defaults": {
@@ -524,7 +572,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 16
+            "y": 24
           },
           "fieldConfig": {
             "defaults": {
@@ -571,7 +619,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 24
+            "y": 32
           },
           "fieldConfig": {
             "defaults": {
@@ -618,7 +666,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 24
+            "y": 32
           },
           "fieldConfig": {
             "defaults": {
@@ -665,7 +713,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 32
+            "y": 40
           },
           "fieldConfig": {
             "defaults": {
@@ -721,7 +769,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 32
+            "y": 40
           },
           "fieldConfig": {
             "defaults": {
@@ -768,7 +816,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 40
+            "y": 48
           },
           "fieldConfig": {
             "defaults": {
@@ -833,7 +881,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 40
+            "y": 48
           },
           "fieldConfig": {
             "defaults": {
@@ -898,7 +946,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 48
+            "y": 56
           },
           "fieldConfig": {
             "defaults": {
@@ -945,7 +993,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 12,
-            "y": 48
+            "y": 56
           },
           "fieldConfig": {
             "defaults": {
@@ -1001,7 +1049,7 @@ data:
             "h": 8,
             "w": 12,
             "x": 0,
-            "y": 56
+            "y": 64
           },
           "fieldConfig": {
             "defaults": {

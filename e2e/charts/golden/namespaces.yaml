@@ -58,6 +58,7 @@ data:
     mesh: "6f0c8d1e-1b2c-4d3e-8f90-a1b2c3d4e5f6"
     logLevel: "info,quorate_agent=debug"
     keepDeletedBackups: "720h"
+    rollouts: {"atOnce":8,"trustedNamespaces":["team-a"]}
     placementAfter: "30s"
     kubernetes:
       namespace: "quorate-system"
@@ -518,7 +519,7 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 0184a657f7b762df111681daad3e228f67976626c88181ea329c54a1c8d36dec
+        checksum/config: 6f2f7254f48f4911681f569bd90002518ed0c42951b4586accc56f8a6012653a
       labels:
         helm.sh/chart: quorate-0.3.0
         app.kubernetes.io/name: quorate
