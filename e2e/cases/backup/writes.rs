@@ -122,11 +122,11 @@ fn million(minor: Minor) -> Result<Outcome> {
             .args(["space", FEDERATION, "--writes", "--depth=3", "-o", "json", "--state-dir"])
             .arg(site.state());
         let child = command.stdin(Stdio::null()).stdout(std::fs::File::create(&file)?).spawn()?;
-        let used = tokio::task::spawn_blocking(move || peak_mib(child)).await?;
+        let used = tokio::task::spawn_blocking(move || peak_mib(child)).await??;
         signal(Signal::CONT);
         let found: Value = serde_json::from_slice(&std::fs::read(file)?)?;
-        println!("{used:?} MiB");
+        println!("{used} MiB");
         ensure!(!etcds.is_empty() && found["total"]["puts"] == 1_000_000, "{found}");
-        limits::check("writes_memory_mib", used? as u64)
+        limits::check("writes_memory_mib", used as u64)
     })
 }

@@ -21,7 +21,8 @@ pub(super) const CASES: Cases = Cases::of(
     &[Case::new("two_of_eight_etcds_go_back_and_six_stay_untouched", halted).on(&[Minor::V3_5])],
 );
 
-const NAMES: [&str; 8] = [FEDERATION, "one", "two", "three", "four", "five", "six", "seven"];
+/// The first one by name gets the ports that the harness observes.
+const NAMES: [&str; 8] = [FEDERATION, "more1", "more2", "more3", "more4", "more5", "more6", "more7"];
 /// Eight etcds are bootstrapped four at a time.
 const DEADLINE: Duration = Duration::from_mins(6);
 /// A new agent admits nothing for 30 s, and then needs some seconds for a restart.

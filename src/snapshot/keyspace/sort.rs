@@ -24,6 +24,7 @@ pub(super) struct Sorter {
     written: u64,
     run: Vec<Entry>,
     run_size: usize,
+    run_limit: usize,
     runs: Vec<BufReader<File>>,
 }
 
@@ -37,8 +38,20 @@ pub(super) struct Sorted {
 
 impl Sorter {
     pub(super) fn new() -> io::Result<Self> {
+        Self::one_of(1)
+    }
+
+    /// One of so many that share the memory.
+    pub(super) fn one_of(sorters: usize) -> io::Result<Self> {
         let contents = BufWriter::with_capacity(256 << 10, tempfile::tempfile()?);
-        Ok(Self { contents, written: 0, run: Vec::new(), run_size: 0, runs: Vec::new() })
+        Ok(Self {
+            contents,
+            written: 0,
+            run: Vec::new(),
+            run_size: 0,
+            run_limit: RUN / sorters,
+            runs: Vec::new(),
+        })
     }
 
     pub(super) fn add(&mut self, key: &[u8], position: [u64; 2], content: &[u8]) -> io::Result<()> {
@@ -51,7 +64,7 @@ impl Sorter {
         });
         self.written += content.len() as u64;
         self.run_size += key.len() + 2 * size_of::<Entry>();
-        if self.run_size >= RUN { self.spill() } else { Ok(()) }
+        if self.run_size >= self.run_limit { self.spill() } else { Ok(()) }
     }
 
     fn spill(&mut self) -> io::Result<()> {

@@ -128,7 +128,7 @@ struct Sums {
 
 impl Sums {
     fn new() -> io::Result<Self> {
-        Ok(Self { cache: BTreeMap::new(), size: 0, sorter: Sorter::new()? })
+        Ok(Self { cache: BTreeMap::new(), size: 0, sorter: Sorter::one_of(2)? })
     }
 
     fn add(&mut self, name: &[u8], write: Periods) -> io::Result<()> {
