@@ -171,10 +171,10 @@ keys! {
     PeerCidrs "peerCIDRs" "QUORATE_PEER_CIDRS";
     PlacementAfter "placementAfter" "QUORATE_PLACEMENT_AFTER";
     KeepDeletedBackups "keepDeletedBackups" "QUORATE_KEEP_DELETED_BACKUPS";
-        RolloutsAtOnce "rollouts.atOnce" "QUORATE_ROLLOUTS_AT_ONCE";
+    RolloutsAtOnce "rollouts.atOnce" "QUORATE_ROLLOUTS_AT_ONCE";
     RolloutsHaltAfter "rollouts.haltAfter" "QUORATE_ROLLOUTS_HALT_AFTER";
     RolloutsTrustedNamespaces "rollouts.trustedNamespaces" "QUORATE_ROLLOUTS_TRUSTED_NAMESPACES";
-LogLevel "logLevel" "QUORATE_LOG_LEVEL";
+    LogLevel "logLevel" "QUORATE_LOG_LEVEL";
 }
 
 /// A value from outside the file: the key that it overrides, and its origin for messages.

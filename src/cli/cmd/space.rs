@@ -38,8 +38,8 @@ const SHOWN: usize = 15;
 Examples:
   $ quorate space etcd/main
   $ quorate space etcd/main --depth 3 -o json
-    $ quorate space etcd/main --writes --since 15m
-$ quorate space etcd/main --reclaim      # after keys were deleted: ends a NOSPACE alarm")]
+  $ quorate space etcd/main --writes --since 15m
+  $ quorate space etcd/main --reclaim      # after keys were deleted: ends a NOSPACE alarm")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
     federation: Option<String>,

@@ -30,8 +30,8 @@ Examples:
   $ quorate status                     # all federations of the agent; in full if there is only one
   $ quorate status etcd/main
   $ quorate status etcd/main --watch
-    $ quorate status --problems          # only those that need a person
-$ quorate status --context east      # of a Kubernetes cluster
+  $ quorate status --problems          # only those that need a person
+  $ quorate status --context east      # of a Kubernetes cluster
   $ quorate status -o json | jq '.[].arithmetic'")]
 pub(super) struct Args {
     /// NAMESPACE/NAME, or NAME if it is the only one
