@@ -183,13 +183,17 @@ fn copied_password(minor: Minor) -> Result<Outcome> {
     })
 }
 
-/// A frozen supervisor does not stop its etcd, and the sites do not vote before it has.
+/// A frozen supervisor does not stop its etcd. It is that of the first site, which proposes the vote only after that.
 fn interrupted(minor: Minor) -> Result<Outcome> {
     operate(minor, &THREE, async |operator| {
         let is = |phase| {
             move |status: &Status| status.restore.as_ref().is_some_and(|restore| restore.phase == phase)
         };
         operator.raise(&[]).await?;
+        let leader = operator.leader().await?;
+        if leader == "east" {
+            operator.move_leader(&leader, "north").await?;
+        }
         let at = now(operator).await?;
         operator.fill("late", 5).await?;
         let rollback = ["recover", FEDERATION, &at, "--yes", "--wait=false"];
@@ -200,10 +204,9 @@ fn interrupted(minor: Minor) -> Result<Outcome> {
         operator.reports("RestoreRequested").await?;
         operator.expect_another_cluster();
         operator.json("north", &rollback).await?;
-        let follower = operator.other_than(&[&operator.leader().await?, "west"])?;
-        let staged = operator.backup_folder(&follower)?.join(staging::FILE);
+        let staged = operator.backup_folder("east")?.join(staging::FILE);
         eventually(async || Ok(staged.metadata()?)).await?;
-        let frozen = operator.mesh.run.of(&follower, Kind::Member).pop().context("no supervisor")?;
+        let frozen = operator.mesh.run.of("east", Kind::Member).pop().context("no supervisor")?;
         frozen.signal(Signal::STOP);
         operator.json("west", &rollback).await?;
         operator.until("a stopped member", |now| now.values().any(is(RestorePhase::MembersStopped))).await?;

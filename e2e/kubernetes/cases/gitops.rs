@@ -169,21 +169,26 @@ fn puts_back(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         all_show("Requested").await?;
         let written = Writes::start(&clusters, MAIN).await?.done().await?;
 
-        // A frozen supervisor does not stop its etcd, and the sites do not vote before it has.
-        let leads = mesh::status(east, MAIN).await?["executor"] == *east.name;
-        let frozen = parent(faults::etcd_of(&clusters[usize::from(leads)], namespace())?)?;
+        // A frozen supervisor does not stop its etcd, so its site cannot vote. The first site proposes the vote.
+        let leads = mesh::status(east, MAIN).await?["executor"] == *clusters[1].name;
+        let frozen = parent(faults::etcd_of(&clusters[1 + usize::from(leads)], namespace())?)?;
         kill_process(frozen, Signal::STOP)?;
         recover(&clusters[2..], &[&early]).await?;
-        until("a stopped member", SOON, async || {
-            Ok((mesh::status(&clusters[2], MAIN).await?["restore"]["phase"] == "MembersStopped")
-                .then_some(()))
+        until("the votes of the two other sites", SOON, async || {
+            let all = try_join_all(clusters.iter().map(|cluster| mesh::status(cluster, MAIN))).await?;
+            Ok((all.iter().filter(|status| status["epoch"] == 2).count() == 2).then_some(()))
         })
         .await?;
         try_join_all(clusters.iter().map(|cluster| strict.apply(cluster, &file, &["Failed"]))).await?;
         all_show("Interrupted").await?;
+        for cluster in &clusters {
+            let reason = &mesh::status(cluster, MAIN).await?["reason"];
+            ensure!(reason["code"] == "RestoreInterrupted", "{}: {reason}", cluster.name);
+        }
         kill_process(frozen, Signal::CONT)?;
-        let chosen = recover(&clusters, &[]).await?;
-        ensure!(chosen["mode"] == "Survivors", "{chosen}");
+        let asked = recover(&clusters, &[]).await.err().map(|error| format!("{error:#}"));
+        ensure!(asked.as_ref().is_some_and(|error| error.contains("--from survivors")), "it does not ask: {asked:?}");
+        recover(&clusters, &["--from=survivors"]).await?;
         all_show("Finished").await?;
         application::get(east, MAIN, "late").await?;
         let measured = written.kept().await?;

@@ -175,8 +175,18 @@ impl Known<'_> {
                 message,
                 ..RestoreStatus::default()
             },
-            None,
+                        self.interruption(status).filter(|_| phase == Phase::Interrupted),
         ))
+    }
+
+    /// Why nothing goes on after a vote. Without the lines the ballot reports the obstacles to an empty etcd, and nobody
+    /// should remove those.
+    fn interruption(&self, status: &Status) -> Option<Reason> {
+        self.spec.and(status.reason.as_ref())?;
+        Some(match self.stopped(status).next() {
+            Some((site, member)) => Reason::new(Code::RestoreInterrupted).site(site).member(member),
+            None => Reason::new(Code::RestoreUnfinished).maybe_site(SiteName::new(&status.observed_from).ok().as_ref()),
+        })
     }
 
     /// The status with the phase of a restore, if there is one.

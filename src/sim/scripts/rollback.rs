@@ -104,3 +104,28 @@ fn another_site_seeds_if_the_chosen_one_loses_its_backups_after_the_vote() {
     play.until(120, |p| p.record("east").unwrap().seeded.is_some_and(|new| new.epoch.0 == 3));
     play.settle(3, 120);
 }
+
+#[test]
+fn a_rollback_that_is_given_up_after_a_vote_says_so_at_every_site() {
+    use quorate_core::condition::RestorePhase;
+    for voters in 1..=2 {
+        let mut play = saving();
+        play.wait(20);
+        (play.0.truth.disaster, play.0.truth.rolls_back) = (true, true);
+        want(&mut play, &THREE, 1);
+        let voted = (0..60_000).any(|_| {
+            play.0.run_until(play.0.now + 1);
+            THREE.iter().filter(|name| play.record(name).unwrap().epoch.0 == 2).count() >= voters
+        });
+        assert!(voted, "{}", play.story());
+        // The seed must not start meanwhile.
+        play.apply(&THREE, &over(&THREE));
+        play.restart("east");
+        play.wait(30);
+        for name in THREE {
+            let phase = play.status(name).restore.map(|restore| restore.phase);
+            let expected = (Some(RestorePhase::Interrupted), Some(Code::RestoreInterrupted));
+            assert_eq!((phase, play.reason(name)), expected, "{name}: {}", play.story());
+        }
+    }
+}
