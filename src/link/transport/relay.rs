@@ -2,41 +2,21 @@
 
 use std::cell::Cell;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::net::sockopt;
-use rustix::pipe::{self, PipeFlags, SpliceFlags};
-use tokio::io::{AsyncWriteExt as _, Interest};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
-const PIPE_SIZE: usize = 256 << 10;
+/// A buffer of this size stays in the cache of the processor. With `splice` a raft snapshot takes up to a half longer.
+const BUFFER_SIZE: usize = 64 << 10;
 /// The interval of TCP keepalives, which end the connections of a lost node.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
 thread_local! {
-    /// Nearly all of many thousand connections are idle at any moment, so they share an empty pipe.
-    static SPARE: Cell<Option<Pipe>> = const { Cell::new(None) };
-}
-
-/// Takes bytes from one socket to another without a copy.
-struct Pipe {
-    reader: OwnedFd,
-    writer: OwnedFd,
-}
-
-impl Pipe {
-    fn new() -> io::Result<Self> {
-        let (reader, writer) = pipe::pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
-        // The kernel limits the pipes of a user, and a smaller one works too.
-        pipe::fcntl_setpipe_size(&writer, PIPE_SIZE).ok();
-        Ok(Self { reader, writer })
-    }
-}
-
-fn splice(from: impl AsFd, to: impl AsFd) -> io::Result<usize> {
-    Ok(pipe::splice(from, None, to, None, PIPE_SIZE, SpliceFlags::NONBLOCK)?)
+    /// Nearly all of many thousand connections are idle at any moment, so they share an empty buffer.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// Sets the options of a socket. With `dead_after` it ends when its other end has accepted nothing for so long, also
@@ -71,14 +51,13 @@ pub async fn forward(mut client: TcpStream, mut backend: TcpStream, first: Vec<u
 async fn copy(from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
     loop {
         from.readable().await?;
-        let (source, target, pipe) = (from.as_ref(), to.as_ref(), SPARE.take().map_or_else(Pipe::new, Ok)?);
-        let read = source.try_io(Interest::READABLE, || splice(source, &pipe.writer));
-        let mut unsent = *read.as_ref().unwrap_or(&0);
-        // An error or a cancellation closes the pipe, so that no other connection gets its bytes.
-        while unsent > 0 {
-            unsent -= target.async_io(Interest::WRITABLE, || splice(&pipe.reader, target)).await?;
-        }
-        SPARE.set(Some(pipe));
+        let mut buffer = SPARE.take();
+        buffer.reserve_exact(BUFFER_SIZE);
+        let read = from.try_read_buf(&mut buffer);
+        // An error or a cancellation drops the buffer, so that no other connection gets its bytes.
+        to.write_all(&buffer).await?;
+        buffer.clear();
+        SPARE.set(buffer);
         match read {
             Ok(0) => return to.shutdown().await,
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
@@ -107,7 +86,7 @@ mod tests {
         for cancelled in [false, true] {
             let ((mut client, front), (back, backend)) = (pair().await, pair().await);
             let mut stuck = Box::pin(forward(front, back, Vec::new()));
-            // The backend reads nothing, so the connection keeps the pipe in the end.
+            // The backend reads nothing, so the connection keeps the buffer in the end.
             let fill = async {
                 let chunk = vec![1; 1 << 20];
                 while let Ok(written) =
