@@ -207,9 +207,7 @@ pub async fn since_of<W: Write + Send + 'static>(
                 Ok(WatchMessage::Compacted(at)) => {
                     return Err(gap(format!("etcd was compacted at revision {at}")));
                 }
-                Ok(WatchMessage::Ended(message)) => {
-                    quorate_link::etcd::Error::Unreachable { message, refused: false }
-                }
+                Ok(WatchMessage::Ended(message)) => quorate_link::etcd::Error::unreachable(message),
                 Err(error) => error,
             };
             // The next revisions may be too large for a message: the rest is read from the database.

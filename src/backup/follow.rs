@@ -152,7 +152,7 @@ impl<'a> Follow<'a> {
                     return self.broken("Compacted", &format!("compacted at {at}"), &status).await;
                 }
                 WatchMessage::Ended(why) => {
-                    let source = quorate_link::etcd::Error::Unreachable { message: why, refused: false };
+                    let source = quorate_link::etcd::Error::unreachable(why);
                     return asked(self.client, Err(source));
                 }
             }

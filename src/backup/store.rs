@@ -3,6 +3,7 @@
 //! Credentials come from the environment, in the variables of each provider's own tools (`AWS_ACCESS_KEY_ID`,
 //! `GOOGLE_SERVICE_ACCOUNT`, `AZURE_STORAGE_ACCOUNT_KEY` and so on), or from the identity of the machine.
 
+mod connector;
 mod environment;
 mod paced;
 mod provider;

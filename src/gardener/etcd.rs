@@ -227,7 +227,13 @@ impl Pass<'_> {
         before: Option<&DynamicObject>,
         bucket: Option<&Store>,
     ) -> Result<DynamicObject, Stop> {
-        let name = self.etcd.name_any();
+        let (name, applied) = (self.etcd.name_any(), &self.seed.applied);
+        let policy = network::policy(self.etcd, self.namespace, &self.seed.namespace);
+        let desired = json!([federation, policy, bucket.map(|(variables, _)| variables)]);
+        if let Some(before) = before.filter(|before| applied.has(self.etcd, &desired, before)) {
+            return Ok(before.clone());
+        }
+        applied.forget(self.etcd);
         self.open_ports().await?;
         if let Some((variables, _)) = bucket {
             let files =
@@ -251,7 +257,7 @@ impl Pass<'_> {
                     }
                     version = now.resource_version();
                 }
-                written => return Ok(written?),
+                written => return Ok(written.inspect(|written| applied.note(self.etcd, &desired, written))?),
             }
         }
     }

@@ -4,6 +4,7 @@
 
 mod adoption;
 mod api;
+mod applied;
 mod bucket;
 mod entry;
 mod etcd;
@@ -41,8 +42,9 @@ use quorate_link::repeats::Failing;
 use api::resource;
 use seed::{RECONCILE_RETRY, Seed};
 
-/// Objects that are reconciled at the same time.
-const AT_ONCE: u16 = 8;
+/// Objects that are reconciled at the same time. They share the client with the work on members, which gets nowhere
+/// before an `Etcd` has its `FederatedEtcd`; with fewer they would get a small part of the requests.
+const AT_ONCE: u16 = 32;
 
 type Reconcile = fn(Arc<DynamicObject>, Arc<Seed>) -> BoxFuture<'static, kube::Result<Action>>;
 
@@ -61,6 +63,7 @@ async fn run(client: &Client, config: &SiteConfig) {
         etcd_version: gardener.etcd_version.clone(),
         namespace: section.namespace.to_string(),
         scratch: config.state_dir.join("gardener"),
+        applied: applied::Applied::default(),
     };
     let seed = Arc::new(seed);
     let mut namespaces: Vec<_> = section.watch.iter().map(|namespace| Some(namespace.as_str())).collect();

@@ -11,6 +11,7 @@ use quorate_core::id::SiteName;
 use serde_json::{Value, json};
 
 use crate::api::{MANAGER, OPERATION, is_up};
+use crate::applied::Applied;
 use crate::bucket::Bucket;
 use crate::refusal::{Refusal, Stop};
 
@@ -30,6 +31,7 @@ pub(crate) struct Seed {
     pub(crate) namespace: String,
     /// A folder in memory.
     pub(crate) scratch: PathBuf,
+    pub(crate) applied: Applied,
 }
 
 impl Seed {
@@ -70,6 +72,10 @@ impl Seed {
         object: &DynamicObject,
         status: Value,
     ) -> kube::Result<DynamicObject> {
+        // If the object is outdated, the newer one starts another pass.
+        if object.data.get("status") == Some(&status) {
+            return Ok(object.clone());
+        }
         let patch = json!({
             "apiVersion": resource.api_version, "kind": resource.kind,
             "metadata": {"name": object.name_any(), "uid": object.uid()}, "status": status,

@@ -108,6 +108,7 @@ async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
     let shown = Shown::default();
     let course = async {
         let mut agent = Agent::start(options)?;
+        let started = Clock::start();
         for (idle, next) in later.chunks(seed::ETCDS.len()).enumerate() {
             shown.until_idle((idle + 1) * seed::ETCDS.len()).await?;
             cluster::declare(&client, next, provided.as_ref(), folder).await?;
@@ -115,12 +116,17 @@ async fn run(options: &Options, shutdown: &Shutdown) -> Result<()> {
                 progress(&mut agent, &shown, clock)?;
             }
         }
-        settled(&mut agent, &shown, fleet.len(), Duration::from_secs(*settle)).await?;
+        let all_idle = async {
+            shown.until_all_idle(fleet.len()).await;
+            Ok(started.elapsed())
+        };
+        let settle = settled(&mut agent, &shown, fleet.len(), Duration::from_secs(*settle));
+        let (idle_after, ()) = tokio::try_join!(all_idle, settle)?;
         if shoots.is_some() {
             seed::check(&client).await?;
         }
         ensure!(peers.iter().all(Peer::reaches_agent), "the agent does not reach both other sites");
-        measure(&agent, &fleet, &shown, options).await
+        measure(&agent, &fleet, &shown, options, idle_after).await
     };
     tokio::select! {
         ended = shown.clone().follow(client.clone()) => ended.and(Err(anyhow::anyhow!("no more statuses"))),
@@ -164,7 +170,13 @@ async fn settled(agent: &mut Agent, shown: &Shown, federations: usize, settle: D
 }
 
 /// Stops and restarts members, one at a time, and measures the agent meanwhile.
-async fn measure(agent: &Agent, fleet: &[Federation], shown: &Shown, options: &Options) -> Result<()> {
+async fn measure(
+    agent: &Agent,
+    fleet: &[Federation],
+    shown: &Shown,
+    options: &Options,
+    idle_after: Duration,
+) -> Result<()> {
     let requests = || -> Result<usize> { Ok(std::fs::read_to_string(&options.audit)?.lines().count()) };
     let complaints = Agent::complaints(&options.folder)?;
     let (clock, cpu, asked) = (Clock::start(), agent.cpu_seconds()?, requests()?);
@@ -202,6 +214,7 @@ async fn measure(agent: &Agent, fleet: &[Federation], shown: &Shown, options: &O
     let round = |value: f64, digits: f64| (value * digits).round() / digits;
     let line = json!({
         "federations": fleet.len(),
+        "idle_after_s": idle_after.as_secs(),
         "cpu_cores": round(cores, 1_000.0),
         "rss_mib": round(rss, 10.0),
         "api_requests_per_s": round(asked, 100.0),

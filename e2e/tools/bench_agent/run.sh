@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # run.sh ARGS...: measures one agent with a thousand idle federations. Creates a network with a real API server and no
 # nodes, in which the members and two more sites are simulated (main.rs). Needs root and a quarter of an hour.
-# A short run: run.sh --federations 50 --settle 30 --measure 60. A Gardener seed: run.sh --shoots 250.
+# A short run: run.sh --federations 50 --settle 30 --measure 60. A Gardener seed: run.sh --shoots 250 --at-once 250.
 # The last line on stdout is one JSON object; the exit
 # code is 0 only if all limits are met. QUORATE_BENCH_PROFILE=debug measures a debug build, for work on the benchmark
 # itself; QUORATE_BENCH_KEEP=1 keeps the logs.

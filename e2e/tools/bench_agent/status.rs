@@ -65,6 +65,13 @@ impl Shown {
         Ok(())
     }
 
+    /// Waits until all federations are idle at the same time. It looks only once a second, to leave the processors to the agent.
+    pub(crate) async fn until_all_idle(&self, count: usize) {
+        while self.idle().0 < count {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
     /// Waits until a member is reported as alive, or as not alive. Returns the time in milliseconds.
     pub(crate) async fn until(&self, federation: &str, member: &str, alive: bool) -> Result<u64> {
         let clock = Clock::start();

@@ -10,6 +10,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreScheme, Result, RetryConfig};
 use url::Url;
 
+use super::connector::Shared;
 use super::workload_identity::{self, Options};
 
 /// For a whole request: enough for four parallel parts of 5 MiB at 1 Mbit/s.
@@ -36,21 +37,28 @@ pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<(Box<dyn
     let retry = RetryConfig { retry_timeout: REQUEST_TIMEOUT * 5 / 2, ..RetryConfig::default() };
     let store: Box<dyn ObjectStore> = match scheme {
         ObjectStoreScheme::AmazonS3 => {
-            let mut builder = AmazonS3Builder::new().with_url(url.as_str()).with_retry(retry);
+            let mut builder =
+                AmazonS3Builder::new().with_url(url.as_str()).with_retry(retry).with_http_connector(Shared);
             if let Some(credentials) = workload_identity::aws(&options)? {
                 builder = builder.with_credentials(credentials);
             }
             Box::new(configured(builder, &options, AmazonS3Builder::with_config).build()?)
         }
         ObjectStoreScheme::GoogleCloudStorage => {
-            let mut builder = GoogleCloudStorageBuilder::new().with_url(url.as_str()).with_retry(retry);
+            let mut builder = GoogleCloudStorageBuilder::new()
+                .with_url(url.as_str())
+                .with_retry(retry)
+                .with_http_connector(Shared);
             if let Some(credentials) = workload_identity::google(&options)? {
                 builder = builder.with_credentials(credentials);
             }
             Box::new(configured(builder, &options, GoogleCloudStorageBuilder::with_config).build()?)
         }
         ObjectStoreScheme::MicrosoftAzure => {
-            let builder = MicrosoftAzureBuilder::new().with_url(url.as_str()).with_retry(retry);
+            let builder = MicrosoftAzureBuilder::new()
+                .with_url(url.as_str())
+                .with_retry(retry)
+                .with_http_connector(Shared);
             Box::new(configured(builder, &options, MicrosoftAzureBuilder::with_config).build()?)
         }
         _ => return object_store::parse_url_opts(url, options),

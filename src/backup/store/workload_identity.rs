@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::{Builder, Request};
 use object_store::aws::{AwsCredential, AwsCredentialProvider};
-use object_store::client::{HttpClient, HttpConnector as _, ReqwestConnector};
+use object_store::client::{HttpClient, HttpConnector as _};
 use object_store::gcp::{GcpCredential, GcpCredentialProvider};
 use object_store::{ClientConfigKey, ClientOptions, CredentialProvider, Error, Result};
 use quorate_link::causes::chain;
@@ -66,7 +66,7 @@ impl<T: Send + Sync> CredentialProvider for Renewed<T> {
 fn client(options: &Options, prefix: &str) -> Result<HttpClient> {
     let key = |name: &str| name.strip_prefix(prefix)?.parse::<ClientConfigKey>().ok();
     let known = options.iter().filter_map(|(name, value)| Some((key(name)?, value)));
-    ReqwestConnector::default()
+    super::connector::Shared
         .connect(&known.fold(ClientOptions::new(), |all, (key, value)| all.with_config(key, value)))
 }
 

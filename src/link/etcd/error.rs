@@ -37,6 +37,8 @@ pub enum Error {
         message: String,
         /// Whether a server answered, but one side rejected the certificate of the other.
         refused: bool,
+        /// Whether it is certain that the certificate of the server was rejected here.
+        untrusted: bool,
     },
     /// The credentials are not sufficient; nothing was changed.
     #[error(
@@ -147,6 +149,11 @@ impl Error {
         if let Self::Refused { kind, .. } = self { Some(*kind) } else { None }
     }
 
+    /// No connection, for another cause than a certificate.
+    pub const fn unreachable(message: String) -> Self {
+        Self::Unreachable { message, refused: false, untrusted: false }
+    }
+
     pub(crate) fn deadline(after: std::time::Duration) -> Self {
         Self::Unknown { cause: Unknown::Deadline, message: format!("no answer within {after:?}") }
     }
@@ -251,10 +258,11 @@ pub fn classify(status: &Status) -> Error {
         return Error::Unreachable {
             message: dial.to_string(),
             refused: matches!(dial, DialError::Tls { .. }),
+            untrusted: matches!(dial, DialError::Tls { rejected: true, .. }),
         };
     }
     if find::<tonic::ConnectError>(status).is_some() {
-        return Error::Unreachable { message: status.message().to_owned(), refused: false };
+        return Error::unreachable(status.message().to_owned());
     }
     let message = status.message().to_owned();
     let known = by_text(&message).or_else(|| by_code(status));

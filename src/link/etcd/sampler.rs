@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::client::{self, EtcdClient};
 use super::convert::{members, status as seen};
+use super::error::Error;
 use crate::clock::Clock;
 
 /// The time limit for a status. etcd answers from memory, so a member that needs longer is unhealthy.
@@ -19,6 +20,25 @@ pub const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member can become unready without any proposal, so readiness is checked again after this time.
 const READY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The longest pause of polls while a certificate is rejected.
+const REJECTED_PAUSE: Duration = Duration::from_secs(15);
+
+/// Polls that have failed for a certificate. Each costs both sides a TLS handshake, and hundreds of federations that wait
+/// for their certificates would leave no processor time to get them.
+#[derive(Clone, Copy)]
+struct Rejected {
+    since: Clock,
+    /// When the last one has failed, by that clock.
+    last: Duration,
+}
+
+impl Rejected {
+    /// The pause is as long as the failure has lasted, so a short one is noticed to be over as soon as otherwise.
+    fn is_paused(self, now: Duration) -> bool {
+        now < self.last + self.last.min(REJECTED_PAUSE)
+    }
+}
 
 /// A successful poll. While nothing is proposed, the list stays the same and is not requested again.
 struct LastPoll {
@@ -32,12 +52,13 @@ pub struct Sampler {
     client: EtcdClient,
     health: SocketAddr,
     good: Mutex<Option<Arc<LastPoll>>>,
+    rejected: Mutex<Option<Rejected>>,
 }
 
 impl Sampler {
     /// Polls the member behind `client`, whose health port is `health`. Does not connect yet.
     pub const fn new(client: EtcdClient, health: SocketAddr) -> Self {
-        Self { client, health, good: Mutex::new(None) }
+        Self { client, health, good: Mutex::new(None), rejected: Mutex::new(None) }
     }
 
     /// The client that it uses.
@@ -47,8 +68,18 @@ impl Sampler {
 
     /// The status of the member, with the client URLs of all members that it knows; none if it does not answer.
     pub async fn status(&self) -> Option<(Status, Vec<(MemberId, String)>)> {
+        let before = *self.rejected.lock();
+        if before.is_some_and(|rejected| rejected.is_paused(rejected.since.elapsed())) {
+            return None;
+        }
         let client = self.client.with_deadline(STATUS_TIMEOUT);
-        let status = client.status().await.ok()?;
+        let status = client.status().await;
+        *self.rejected.lock() =
+            matches!(status, Err(Error::Unreachable { untrusted: true, .. })).then(|| {
+                let since = before.map_or_else(Clock::start, |rejected| rejected.since);
+                Rejected { since, last: since.elapsed() }
+            });
+        let status = status.ok()?;
         if let Some(same) = self.unchanged(&status) {
             return Some((same.status.clone(), same.clients.clone()));
         }
@@ -114,4 +145,16 @@ async fn ready(address: SocketAddr) -> std::io::Result<()> {
     let mut head = [0_u8; 12];
     stream.read_exact(&mut head).await?;
     if head.ends_with(b" 200") { Ok(()) } else { Err(std::io::ErrorKind::Other.into()) }
+}
+
+#[test]
+fn a_rejected_certificate_is_tried_ever_more_rarely_and_never_given_up() {
+    let (mut rejected, mut attempts) = (Rejected { since: Clock::start(), last: Duration::ZERO }, Vec::new());
+    for now in (1..=120).map(|poll| Duration::from_millis(500) * poll) {
+        if !rejected.is_paused(now) {
+            rejected.last = now;
+            attempts.push(now.as_millis());
+        }
+    }
+    assert_eq!(attempts, [500, 1_000, 2_000, 4_000, 8_000, 16_000, 31_000, 46_000]);
 }

@@ -402,7 +402,7 @@ async fn without_quorum(site: &Site, a: &Member, b: &Member, b_id: u64) {
     let error = b.client.status().await.unwrap_err();
     assert!(!matches!(error, Error::Refused { .. }), "{error}");
     let error = b.client.status().await.unwrap_err();
-    assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+    assert!(matches!(error, Error::Unreachable { untrusted: false, .. }), "{error}");
     let error = b.port(site.probe_tls()).probe().await.unwrap_err();
     assert!(matches!(error, peer_port::Error::Dial(_)), "{error}");
 }
@@ -434,7 +434,7 @@ async fn etcd_refuses_outsiders() {
     let tls = EtcdTls::load(outsider.pki.root_path(Root::Client), leaf).unwrap();
     let client = EtcdClient::connect(&member.endpoint, &tls).await.unwrap();
     let error = client.status().await.unwrap_err();
-    assert!(matches!(error, Error::Unreachable { .. }), "{error}");
+    assert!(matches!(error, Error::Unreachable { untrusted: true, .. }), "{error}");
     // Another name than the one in the certificate.
     let port = member.peer_url.rsplit(':').next().unwrap();
     let elsewhere = PeerPort::new(&format!("https://other.test:{port}"), site.probe_tls()).unwrap();

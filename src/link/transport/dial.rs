@@ -58,6 +58,8 @@ pub enum DialError {
         reason: String,
         /// Set if the server has CA roots that are not trusted here.
         distrust: Option<Code>,
+        /// Whether the certificate of the server was rejected here.
+        rejected: bool,
     },
     /// It took too long.
     #[error("{address} did not finish a connection within {CONNECT_TIMEOUT:?}")]
@@ -210,7 +212,14 @@ pub(crate) async fn secure(
 ) -> Result<TlsStream<TcpStream>, DialError> {
     let attempt = async {
         TlsConnector::from(config).connect(name, tcp(address, connect).await?).await.map_err(|error| {
-            DialError::Tls { address: address.to_owned(), reason: reason(&error), distrust: distrust(&error) }
+            let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+            let rejected = matches!(cause, Some(rustls::Error::InvalidCertificate(_)));
+            DialError::Tls {
+                address: address.to_owned(),
+                reason: reason(&error),
+                distrust: distrust(&error),
+                rejected,
+            }
         })
     };
     tokio::time::timeout(CONNECT_TIMEOUT, attempt)
