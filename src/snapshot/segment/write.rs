@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::{mem, panic};
 
 use zstd::bulk::Compressor;
-use zstd::zstd_safe::{CParameter, compress_bound};
+use zstd::zstd_safe::{CParameter, ParamSwitch, compress_bound};
 
 use super::{ENTRY, Entry, FRAME_MAX, Footer, Header, INDEX_MAGIC, SIDECAR_MAGIC, Sidecar};
 use crate::Error;
@@ -16,8 +16,9 @@ use crate::hash::Sha256;
 use crate::mvcc::Revision;
 use crate::seal::Seal;
 
-/// The fastest compression level: a backup must not take processor time from etcd.
-const LEVEL: i32 = 1;
+/// A backup must not take processor time from etcd. With compressed literals this level is up to a fifth faster than
+/// level 1, for files that are 2 to 4 % larger; without them the files would be a third larger.
+const LEVEL: i32 = -2;
 /// Number of frames in progress, of at most 8 MiB each. Two are compressed while the third waits; with a fourth, a full
 /// snapshot needs more than 64 MiB.
 const PACKERS: usize = 3;
@@ -71,6 +72,7 @@ impl Packer {
     fn new() -> io::Result<Self> {
         let mut compressor = Compressor::new(LEVEL)?;
         compressor.set_parameter(CParameter::ChecksumFlag(true))?;
+        compressor.set_parameter(CParameter::LiteralCompressionMode(ParamSwitch::Enable))?;
         Ok(Self { compressor, content: Vec::new(), packed: Vec::new(), entry: Entry::default() })
     }
 
