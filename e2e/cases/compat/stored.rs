@@ -1,7 +1,10 @@
-//! What users of commit 6e158b4 have: state folders, volumes and backups, and scripts with its flags and metrics.
+//! What users of each release have: state folders, volumes and backups, and scripts with its flags and metrics.
 //!
-//! `e2e/released/sites.tar.zst` has four sites on loopback with etcd 3.6 and synthetic keys, for `/srv/quorate`. West was
-//! exchanged for south and came back, so both have an archived member.
+//! Each `e2e/released/sites-*.tar.zst` has four sites on loopback with etcd 3.6 and synthetic keys, for `/srv/quorate`.
+//!
+//! - 0.1: west was exchanged for south and came back, so both have an archived member.
+//! - 0.2: a store, a maintenance window, and a rotation of east's roots that is under way.
+//! - 0.3: those sites after an upgrade and a rollback, with authentication and encrypted backups.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -22,6 +25,8 @@ use quorate_link::pki::Leaf;
 use quorate_plain_etcd::in_checkout;
 use serde_json::Value;
 
+use crate::support::operator::eventually;
+
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
     &[],
@@ -33,10 +38,14 @@ pub(super) const CASES: Cases = Cases::of(
         .on(&[Minor::V3_6])
         .gate(&[Minor::V3_6]),
         Case::new("its_flags_exist", its_flags_exist).on(&[Minor::V3_6]).gate(&[Minor::V3_6]),
+        // The numbers of keys are those that the program of 0.3 finds in the backups.
+        Case::new("sites_of_0_1_roll_back", |_| rolls_back("0.1", BACKUP.0, 2_201)).on(&[Minor::V3_6]),
+        Case::new("sites_of_0_2_roll_back", |_| rolls_back("0.2", 20_000, 19_997)).on(&[Minor::V3_6]),
+        Case::new("sites_of_0_3_roll_back", |_| rolls_back("0.3", 1_000_023_085, 23_081)).on(&[Minor::V3_6]),
     ],
 );
 
-/// What that commit has reported: the uid, the ids of the members, and revision and HashKV of the backups.
+/// What 0.1 has reported: the uid, the ids of the members, and revision and HashKV of the backups.
 const UID: &str = "ca31f7cb-7e03-47f2-a338-e35a7e49dbb8";
 const MEMBERS: [&str; 3] = ["8c4d30878024f0e8", "a0562d70fd0c46b3", "a59a6075da62e4d2"];
 const BACKUP: (i64, u32) = (2_205, 701_598_321);
@@ -80,37 +89,80 @@ fn metrics_exist(site: &Site) -> Result<()> {
     Ok(())
 }
 
+fn unpack(release: &str, srv: &Path) -> Result<[Site; 4]> {
+    let archive = in_checkout(&format!("e2e/released/sites-{release}.tar.zst"));
+    output(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(srv))?;
+    let site = |(name, number): (&str, u8)| Site {
+        name: name.to_owned(),
+        address: Ipv4Addr::new(127, 0, number, 1),
+        folder: srv.join("quorate").join(name),
+        network: None,
+        zones: Vec::new(),
+    };
+    Ok([("east", 1), ("west", 2), ("north", 3), ("south", 4)].map(site))
+}
+
+/// Today's program with the configuration of a site.
+fn quorate_at(run: &Run, site: &Site, srv: &Path, arguments: &[&str]) -> Result<Command> {
+    let mut command = run.command(Path::new("unshare"), &site.name);
+    command.args(["--mount", "sh", "-c", ENTER, "sh"]).arg(srv).arg(site.hosts()).arg(binary()?);
+    command.args(arguments).args(["--config", &format!("/srv/quorate/{}/quorate.yaml", site.name)]);
+    command.env("QUORATE_ETCD_DIR", etcd(Minor::V3_6)?);
+    Ok(command)
+}
+
+fn start(sites: &[Site], srv: &Path) -> Result<Run> {
+    let run = Run::begin(srv, true)?;
+    for site in sites {
+        let log = log_file(&site.log())?;
+        quorate_at(&run, site, srv, &["agent"])?.stdout(log.try_clone()?).stderr(log).spawn()?;
+    }
+    Ok(run)
+}
+
+/// Upgrades the sites of a release, and takes them back to a revision from backups which that release has written.
+fn rolls_back(release: &str, revision: i64, keys: i64) -> Result<Outcome> {
+    without_sites(async || {
+        let srv = tempfile::tempdir()?;
+        let sites = unpack(release, srv.path())?;
+        let (run, [voters @ .., _]) = (start(&sites, srv.path())?, &sites);
+        let settled = |s: &Status| s.arithmetic.alive == 3 && s.plan.is_empty() && s.backup.sites.len() == 3;
+        let count = async |site: &Site| {
+            site.pki()?.ensure(&Leaf::User { name: "root".to_owned() }, &site.user_pair())?;
+            let client = site.client().await?;
+            anyhow::Ok(client.count_at(client.barrier().await?).await?)
+        };
+        let before = status(&voters[0], settled).await?.epoch;
+        for site in voters {
+            status(site, settled).await?;
+        }
+        ensure!(
+            eventually(async || count(&voters[0]).await).await? > keys,
+            "a rollback would change nothing"
+        );
+        let recover = ["recover", "demo/main", &format!("--revision={revision}"), "--yes", "--wait=false"];
+        for site in voters {
+            output(&mut quorate_at(&run, site, srv.path(), &recover)?)?;
+        }
+        for site in voters {
+            status(site, |s| s.epoch > before && settled(s)).await?;
+            assert_eq!(eventually(async || count(site).await).await?, keys, "the keys at {}", site.name);
+        }
+        Ok(())
+    })
+}
+
 fn its_sites_start_with_their_members_data_archives_and_backups(_: Minor) -> Result<Outcome> {
     without_sites(async || {
-        let (quorate, etcd, srv) = (binary()?, etcd(Minor::V3_6)?, tempfile::tempdir()?);
-        output(
-            Command::new("tar")
-                .arg("-xf")
-                .arg(in_checkout("e2e/released/sites.tar.zst"))
-                .arg("-C")
-                .arg(srv.path()),
-        )?;
-        let site = |(name, number): (&str, u8)| Site {
-            name: name.to_owned(),
-            address: Ipv4Addr::new(127, 0, number, 1),
-            folder: srv.path().join("quorate").join(name),
-            network: None,
-            zones: Vec::new(),
-        };
-        let sites = [("east", 1), ("west", 2), ("north", 3), ("south", 4)].map(site);
+        let (quorate, srv) = (binary()?, tempfile::tempdir()?);
+        let sites = unpack("0.1", srv.path())?;
         let [voters @ .., south] = &sites;
         for site in voters {
             let found = verified(&quorate, site)?;
             ensure!(found["revision"] == BACKUP.0 && found["hashKV"] == BACKUP.1, "{}: {found}", site.name);
         }
 
-        let run = Run::begin(srv.path(), true)?;
-        for site in &sites {
-            let (mut agent, log) = (run.command(Path::new("unshare"), &site.name), log_file(&site.log())?);
-            agent.args(["--mount", "sh", "-c", ENTER, "sh"]).arg(srv.path()).arg(site.hosts()).arg(&quorate);
-            agent.args(["agent", "--config", &format!("/srv/quorate/{}/quorate.yaml", site.name)]);
-            agent.env("QUORATE_ETCD_DIR", &etcd).stdout(log.try_clone()?).stderr(log).spawn()?;
-        }
+        let _run = start(&sites, srv.path())?;
         for site in voters {
             let backed_up = |status: &Status| status.backup.sites.len() == 3;
             let status =
