@@ -95,9 +95,9 @@
   command: make bench-agent
   conditions: a release build with 1,000 idle federations, a real API server and simulated members
   limits:
-    - {figure: cpu_cores, at_most: 0.25, what: processor cores that one agent uses}
-    - {figure: rss_mib, at_most: 295, target: 256, what: resident memory of one agent}
-    - {figure: status_ms, at_most: 2500, target: 2000, what: from a change of a member until the API server shows it}
+    - {figure: cpu_cores, at_most: 0.25, target: 0.15, what: processor cores that one agent uses}
+    - {figure: rss_mib, at_most: 295, target: 160, what: resident memory of one agent}
+    - {figure: status_ms, at_most: 2500, target: 1000, what: from a change of a member until the API server shows it}
 
 - name: bench-peers
   command: make bench-peers
@@ -133,11 +133,11 @@
   command: make bench-backup
   conditions: a release build beside etcd-backup-restore, with 1 GiB and 200,000 later revisions in memory
   limits:
-    - {figure: restore_x, at_least: 25, target: 30, what: how many times faster a restore is}
+    - {figure: restore_x, at_least: 25, target: 50, what: how many times faster a restore is}
     - {figure: restore_memory_x, at_least: 50, what: how many times less memory it needs}
-    - {figure: compact_x, at_least: 10, target: 30, what: how many times faster a compaction is}
+    - {figure: compact_x, at_least: 10, target: 45, what: how many times faster a compaction is}
     - {figure: compact_memory_x, at_least: 45, target: 50, what: how many times less memory it needs}
-    - {figure: full_x, at_least: 7, target: 8, what: how many times faster a full snapshot is}
+    - {figure: full_x, at_least: 7, target: 22, what: how many times faster a full snapshot is}
     - {figure: full_memory_mib, at_most: 70, target: 64, what: memory of a full snapshot}
     - {figure: restore_encrypted_x, at_most: 1.4, target: 1.2, what: how many times longer a restore takes with encryption}
     - {figure: compact_encrypted_x, at_most: 1.2, what: how many times longer a compaction takes with encryption}

@@ -187,7 +187,10 @@ fn puts_back(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>
         }
         kill_process(frozen, Signal::CONT)?;
         let asked = recover(&clusters, &[]).await.err().map(|error| format!("{error:#}"));
-        ensure!(asked.as_ref().is_some_and(|error| error.contains("--from survivors")), "it does not ask: {asked:?}");
+        ensure!(
+            asked.as_ref().is_some_and(|error| error.contains("--from survivors")),
+            "it does not ask: {asked:?}"
+        );
         recover(&clusters, &["--from=survivors"]).await?;
         all_show("Finished").await?;
         application::get(east, MAIN, "late").await?;

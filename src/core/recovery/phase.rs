@@ -175,7 +175,7 @@ impl Known<'_> {
                 message,
                 ..RestoreStatus::default()
             },
-                        self.interruption(status).filter(|_| phase == Phase::Interrupted),
+            self.interruption(status).filter(|_| phase == Phase::Interrupted),
         ))
     }
 
@@ -185,7 +185,8 @@ impl Known<'_> {
         self.spec.and(status.reason.as_ref())?;
         Some(match self.stopped(status).next() {
             Some((site, member)) => Reason::new(Code::RestoreInterrupted).site(site).member(member),
-            None => Reason::new(Code::RestoreUnfinished).maybe_site(SiteName::new(&status.observed_from).ok().as_ref()),
+            None => Reason::new(Code::RestoreUnfinished)
+                .maybe_site(SiteName::new(&status.observed_from).ok().as_ref()),
         })
     }
 
