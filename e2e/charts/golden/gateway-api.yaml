@@ -6,10 +6,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -28,10 +28,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 # The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
@@ -44,10 +44,10 @@ metadata:
   name: quorate-config
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -60,7 +60,7 @@ data:
     kubernetes:
       namespace: "quorate-system"
       service: "quorate"
-      image: "ghcr.io/quorate/quorate:0.3.0"
+      image: "ghcr.io/quorate/quorate:0.4.0"
       pullPolicy: IfNotPresent
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
@@ -94,10 +94,10 @@ metadata:
   name: quorate-trust
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -109,10 +109,10 @@ kind: ClusterRole
 metadata:
   name: quorate-system-quorate-federations
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -184,10 +184,10 @@ kind: ClusterRole
 metadata:
   name: quorate-system-quorate-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -205,10 +205,10 @@ kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-federations
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -226,10 +226,10 @@ kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -249,10 +249,10 @@ metadata:
   name: quorate-system-quorate-address
   namespace: default
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway
@@ -270,10 +270,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -321,10 +321,10 @@ metadata:
   name: quorate-system-quorate-address
   namespace: default
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway
@@ -339,10 +339,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -362,10 +362,10 @@ metadata:
   name: quorate-metrics
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: metrics
@@ -390,10 +390,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: mesh
@@ -414,10 +414,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: agent
@@ -435,12 +435,12 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: ee765b17ff781236efc7401338b7ec15243a7f0a7c911ad42f8d6e00de898c70
+        checksum/config: 514027a8a3ec3c9eb7ec1867da285fc3d7be0a2cc4f5764aceec50434af43412
       labels:
-        helm.sh/chart: quorate-0.3.0
+        helm.sh/chart: quorate-0.4.0
         app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: quorate
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/part-of: quorate
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: agent
@@ -460,7 +460,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: ghcr.io/quorate/quorate:0.3.0
+          image: ghcr.io/quorate/quorate:0.4.0
           imagePullPolicy: IfNotPresent
           # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
@@ -594,10 +594,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: gateway
@@ -615,10 +615,10 @@ kind: ValidatingAdmissionPolicy
 metadata:
   name: quorate-system-quorate-protection
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -691,10 +691,10 @@ kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: quorate-system-quorate-protection
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:

@@ -7,10 +7,10 @@ metadata:
   name: quorate-priority
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -30,10 +30,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -52,10 +52,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 # The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
@@ -68,10 +68,10 @@ metadata:
   name: quorate-config
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -84,7 +84,7 @@ data:
     kubernetes:
       namespace: "quorate-system"
       service: "quorate"
-      image: "ghcr.io/quorate/quorate:0.3.0"
+      image: "ghcr.io/quorate/quorate:0.4.0"
       pullPolicy: IfNotPresent
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
@@ -115,10 +115,10 @@ metadata:
   name: quorate-dashboard
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     grafana_dashboard: "1"
@@ -997,10 +997,10 @@ metadata:
   name: quorate-trust
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -1012,10 +1012,10 @@ kind: ClusterRole
 metadata:
   name: quorate-system-quorate-federations
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -1084,10 +1084,10 @@ kind: ClusterRole
 metadata:
   name: quorate-system-quorate-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -1105,10 +1105,10 @@ kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-federations
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -1126,10 +1126,10 @@ kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -1149,10 +1149,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -1200,10 +1200,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -1223,10 +1223,10 @@ metadata:
   name: quorate-metrics
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: metrics
@@ -1251,10 +1251,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: mesh
@@ -1275,10 +1275,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: agent
@@ -1296,13 +1296,13 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 10292a779dda9cd42e5b2518c609286f24f6f6a751c22caf9b3a435893897be0
+        checksum/config: 00d800ffb44a479460e9540772a1ed6e5e807e964046802c5f613197204613f5
         example.com/team: storage
       labels:
-        helm.sh/chart: quorate-0.3.0
+        helm.sh/chart: quorate-0.4.0
         app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: quorate
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/part-of: quorate
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: agent
@@ -1323,7 +1323,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: ghcr.io/quorate/quorate:0.3.0
+          image: ghcr.io/quorate/quorate:0.4.0
           imagePullPolicy: IfNotPresent
           # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
@@ -1463,10 +1463,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     release: prometheus
@@ -1717,10 +1717,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     release: prometheus

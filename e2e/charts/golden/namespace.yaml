@@ -6,10 +6,10 @@ metadata:
   name: quorate-config
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -23,7 +23,7 @@ data:
       namespace: "quorate-system"
       watch: ["quorate-system"]
       service: "quorate"
-      image: "ghcr.io/quorate/quorate:0.3.0"
+      image: "ghcr.io/quorate/quorate:0.4.0"
       pullPolicy: IfNotPresent
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
@@ -56,10 +56,10 @@ metadata:
   name: quorate-trust
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -73,10 +73,10 @@ kind: ClusterRole
 metadata:
   name: quorate-system-quorate-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -94,10 +94,10 @@ kind: ClusterRoleBinding
 metadata:
   name: quorate-system-quorate-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -117,10 +117,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -168,10 +168,10 @@ metadata:
   name: quorate-federations
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -239,10 +239,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -261,10 +261,10 @@ metadata:
   name: quorate-federations
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -284,10 +284,10 @@ metadata:
   name: quorate-metrics
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: metrics
@@ -312,10 +312,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: mesh
@@ -337,10 +337,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: agent
@@ -358,12 +358,12 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 42e6bcb192e59ecdbb87ae0c0605af7273ab06443a00f72b571a00518c21c975
+        checksum/config: 1717851b841542836e253a8a42164015676ba6e93f2c38b2dae077ac6c5ab752
       labels:
-        helm.sh/chart: quorate-0.3.0
+        helm.sh/chart: quorate-0.4.0
         app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: quorate
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/part-of: quorate
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: agent
@@ -383,7 +383,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: ghcr.io/quorate/quorate:0.3.0
+          image: ghcr.io/quorate/quorate:0.4.0
           imagePullPolicy: IfNotPresent
           # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]

@@ -6,10 +6,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -28,10 +28,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 # The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
@@ -44,10 +44,10 @@ metadata:
   name: mesh-config
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -64,7 +64,7 @@ data:
       namespace: "quorate-system"
       watch: ["etcd","tenants"]
       service: "mesh"
-      image: "ghcr.io/quorate/quorate:0.3.0"
+      image: "ghcr.io/quorate/quorate:0.4.0"
       pullPolicy: IfNotPresent
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
@@ -102,10 +102,10 @@ metadata:
   name: mesh-trust
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -119,10 +119,10 @@ kind: ClusterRole
 metadata:
   name: quorate-system-mesh-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -140,10 +140,10 @@ kind: ClusterRoleBinding
 metadata:
   name: quorate-system-mesh-nodes
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -163,10 +163,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -217,10 +217,10 @@ metadata:
   name: mesh-federations
   namespace: etcd
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -298,10 +298,10 @@ metadata:
   name: mesh-federations
   namespace: tenants
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 rules:
@@ -379,10 +379,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -401,10 +401,10 @@ metadata:
   name: mesh-federations
   namespace: etcd
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -423,10 +423,10 @@ metadata:
   name: mesh-federations
   namespace: tenants
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 roleRef:
@@ -446,10 +446,10 @@ metadata:
   name: mesh-metrics
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: metrics
@@ -474,10 +474,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: mesh
@@ -498,10 +498,10 @@ metadata:
   name: mesh
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: agent
@@ -519,12 +519,12 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: 6f2f7254f48f4911681f569bd90002518ed0c42951b4586accc56f8a6012653a
+        checksum/config: 82d1fbbb7e72fbc09a64b71c7db92a8c392451e63bcb0e986157a0833723d5af
       labels:
-        helm.sh/chart: quorate-0.3.0
+        helm.sh/chart: quorate-0.4.0
         app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: quorate
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/part-of: quorate
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: agent
@@ -541,7 +541,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: ghcr.io/quorate/quorate:0.3.0
+          image: ghcr.io/quorate/quorate:0.4.0
           imagePullPolicy: IfNotPresent
           # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
@@ -699,10 +699,10 @@ metadata:
   name: mesh-agent-ca
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -729,10 +729,10 @@ metadata:
   name: mesh-peer-ca
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -759,10 +759,10 @@ metadata:
   name: mesh-client-ca
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -788,10 +788,10 @@ kind: ValidatingAdmissionPolicy
 metadata:
   name: quorate-system-mesh-protection
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -869,10 +869,10 @@ kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: quorate-system-mesh-protection
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:

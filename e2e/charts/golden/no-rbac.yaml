@@ -6,10 +6,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -28,10 +28,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 # The pods of the agent request the token explicitly; other pods with this account do not get it by accident.
@@ -44,10 +44,10 @@ metadata:
   name: quorate-config
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -60,7 +60,7 @@ data:
     kubernetes:
       namespace: "quorate-system"
       service: "quorate"
-      image: "ghcr.io/quorate/quorate:0.3.0"
+      image: "ghcr.io/quorate/quorate:0.4.0"
       pullPolicy: IfNotPresent
       etcdImages:
         "3.5": "gcr.io/etcd-development/etcd:v3.5.35"
@@ -93,10 +93,10 @@ metadata:
   name: quorate-trust
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 data:
@@ -110,10 +110,10 @@ metadata:
   name: quorate-metrics
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: metrics
@@ -138,10 +138,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: mesh
@@ -162,10 +162,10 @@ metadata:
   name: quorate
   namespace: quorate-system
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/component: agent
@@ -183,12 +183,12 @@ spec:
     metadata:
       annotations:
         # The agents read their configuration only at their start. Roots of other clusters are reloaded, so they do not count.
-        checksum/config: ad6d4ec68f3190eff931733316104ea471a59552702b4f2ff94bbf57a8b59d5d
+        checksum/config: b3bc99d6f7195efcaf0905a17b70102ac4585544078b504b5e817cb6efcb5c63
       labels:
-        helm.sh/chart: quorate-0.3.0
+        helm.sh/chart: quorate-0.4.0
         app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: quorate
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/part-of: quorate
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/component: agent
@@ -208,7 +208,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: ghcr.io/quorate/quorate:0.3.0
+          image: ghcr.io/quorate/quorate:0.4.0
           imagePullPolicy: IfNotPresent
           # The entry point of the image is the program.
           args: [agent, --config, /etc/quorate/quorate.yaml]
@@ -342,10 +342,10 @@ kind: ValidatingAdmissionPolicy
 metadata:
   name: quorate-system-quorate-protection
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -418,10 +418,10 @@ kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: quorate-system-quorate-protection
   labels:
-    helm.sh/chart: quorate-0.3.0
+    helm.sh/chart: quorate-0.4.0
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: quorate
     app.kubernetes.io/managed-by: Helm
 spec:
