@@ -12,10 +12,9 @@ use quorate_link::clock::Clock;
 use serde_json::{Value, json};
 
 use crate::api::OPERATION;
-use crate::seed::RESYNC;
 
-/// Less than [`RESYNC`], which puts back the objects that are not watched.
-const REMEMBERED: Duration = RESYNC.checked_div(2).unwrap();
+/// Less than the interval of the passes without an event, which put back the objects that are not watched.
+const REMEMBERED: Duration = Duration::from_mins(2);
 
 /// By the uid of the `Etcd`.
 #[derive(Default)]

@@ -35,6 +35,7 @@ use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use quorate_api::config::SiteConfig;
 use quorate_kubernetes::names;
+use quorate_kubernetes::watch::EXPIRED;
 use quorate_kubernetes::watch::index::PAGE;
 use quorate_link::causes::chain;
 use quorate_link::repeats::Failing;
@@ -106,6 +107,7 @@ async fn follow(controller: Controller<DynamicObject>, reconcile: Reconcile, see
         match result {
             // The object was deleted.
             Ok(_) | Err(Error::ObjectNotFound(_)) => {}
+            Err(Error::QueueError(watcher::Error::WatchError(status))) if status.code == EXPIRED => {}
             Err(error) => {
                 let error = chain(&error);
                 if failing.is_new(&error) {

@@ -20,7 +20,7 @@ use quorate_link::repeats::Failing;
 use serde::de::DeserializeOwned;
 
 /// The API server has compacted the position of a watch. That is normal for objects that rarely change: a list follows.
-const EXPIRED: u16 = 410;
+pub const EXPIRED: u16 = 410;
 
 /// The namespaces of some watches; none stands for all.
 #[derive(Default)]

@@ -106,7 +106,7 @@ fn another_site_seeds_if_the_chosen_one_loses_its_backups_after_the_vote() {
 }
 
 #[test]
-fn a_rollback_that_is_given_up_after_a_vote_says_so_at_every_site() {
+fn a_rollback_that_is_given_up_after_a_vote_is_reported_at_every_site() {
     use quorate_core::condition::RestorePhase;
     for voters in 1..=2 {
         let mut play = saving();
