@@ -424,8 +424,8 @@ codes! {
     RolloutWaits, Some(Rule::I29), "site {site} does not begin the change yet: {place}",
         "wait; to go faster, raise rollouts.atOnce at that site, or give this etcd a lower quorate.dev/wave there";
     /// Other etcds have rejected the same change, or have not come up with it.
-    RolloutHalted, Some(Rule::I29), "site {site} does not begin the change, because it has failed in {have} etcds: {place}",
-        "take the change back in this etcd; if only the named etcds are at fault, take it back there, or raise rollouts.haltAfter at that site";
+    RolloutHalted, Some(Rule::I29), "site {site} does not begin the change, because it has failed elsewhere: {place}",
+        "take the change back in this etcd; if only the named etcds are at fault, take it back there";
 /// A member is restarted to give free pages of its database back.
     DefragmentationPending, None, "member {member} at site {site} is defragmented next",
         "none needed: members are restarted one at a time, the leader last";

@@ -107,6 +107,14 @@ pub fn verdict<'a>(site: &'a SiteView, desired: &Desired) -> Option<&'a Verdict>
     site.observation.as_ref().filter(|own| own.record.generation == desired.generation)?.rollout.as_deref()
 }
 
+/// What is left of a rejected change while an etcd is hibernated. The spec that hibernates it ends the rejection of its
+/// member, although nobody has taken the change back.
+pub fn still_rejected(before: &Change, served: &EtcdOptions, wanted: &EtcdOptions) -> Option<Change> {
+    let items: BTreeSet<_> =
+        differences(served, wanted).into_iter().filter(|item| before.items.contains(item)).collect();
+    (before.stage == Stage::Rejected && !items.is_empty()).then_some(Change { items, stage: Stage::Rejected })
+}
+
 /// The change that is due. `desired` holds nothing back, and `has_place` says whether this site has admitted it.
 pub fn due(view: &View, desired: &Desired, has_place: bool) -> Option<Change> {
     let own = || view.voters().filter_map(|m| Some((m, m.options.as_ref()?)));

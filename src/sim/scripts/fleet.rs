@@ -191,3 +191,34 @@ fn the_wave_of_a_trusted_namespace_goes_first_even_if_its_spec_comes_last() {
     });
     fleet.until(180, |all| all.iter().all(is_done));
 }
+
+#[test]
+fn an_etcd_that_is_hibernated_with_a_rejected_change_keeps_the_brake_on() {
+    let mut fleet = Fleet::of(&["etcd"; 2], Limits { halt_after: 1, ..Limits::default() }, false);
+    fleet.breaks(0..2);
+    (fleet.etcds[0].0.options.backups, fleet.etcds[0].0.setup.hibernate) = (true, Some(false));
+    for name in THREE {
+        fleet.restart(name);
+    }
+    fleet.upgrade();
+    fleet.until(180, |all| all[1].reason("east") == Some(Code::RolloutHalted));
+    fleet.run(60, |_| false);
+    fleet.change(0..1, "hibernate", &json!(true));
+    fleet.until(180, |all| all[0].status("east").hibernated.is_some_and(|hibernated| hibernated.sealed));
+    assert!(!fleet.run(120, |all| !is_untouched(&all[1])), "{:#?}", fleet.decisions());
+    assert_eq!(fleet.etcds[1].reason("east"), Some(Code::RolloutHalted));
+}
+
+#[test]
+fn a_spec_that_only_one_site_needs_becomes_effective_at_once() {
+    let (mut play, mut spec) = (Play::of(&["east"]), single());
+    play.apply(&["east"], &spec);
+    play.settle(1, 60);
+    for soak in 1..=5 {
+        play.wait(7);
+        let before = play.status("east").generation;
+        spec["update"] = json!({"soakSeconds": soak});
+        play.apply(&["east"], &spec);
+        play.until(3, |play| play.status("east").generation > before);
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::backup::Schedule;
-use crate::controller::{Controller, Declared};
+use crate::controller::{Controller, Declared, Due};
 use crate::federation::layout::Layout;
 use crate::federation::member::{EtcdOptions, Incarnation, IncarnationState};
 use crate::federation::spec::{AdoptMode, BackupSpec, RestoreMode, Spec};
@@ -12,6 +12,7 @@ use crate::federation::track::Frame;
 use crate::federation::view::{Desired, Maintenance, Pending, View};
 use crate::federation::{distance, seating};
 use crate::id::{Digest, MemberId, PeerUrl, Revision, SiteName, Slot};
+use crate::membership::agreement::held_by_quorum;
 use crate::membership::placement::{Hysteresis, Placement};
 use crate::membership::step::Decision;
 use crate::membership::{address, plan};
@@ -105,6 +106,10 @@ impl Controller {
                 self.update_local_observation();
             }
             let view = Arc::new(self.merge(&desired));
+            // The pending spec was chosen by the view before. Nothing else may cause a reconcile for half a minute.
+            if self.view().is_some_and(|before| held_by_quorum(before) != held_by_quorum(&view)) {
+                self.due = Due::Reconcile;
+            }
             if let Some(layout) = self.layout().filter(|_| desired.adopts.is_some()) {
                 desired.slots = adopt::desired(desired.adopt_mode, &layout.slots, Some(&view));
             }

@@ -49,8 +49,17 @@ impl Controller {
         // The options of a voter that is being restarted are not known.
         let is_unsure =
             seen.is_some_and(|(view, _)| !view.has_quorum() || view.voters().any(|m| !m.liveness.alive()));
-        let before = rolling.change.take().filter(|one| is_unsure && one.stage.has_begun());
-        rolling.change = due.or(before);
+        let before = rolling.change.take();
+        let hibernates = self.record.effective.as_ref().is_some_and(|effective| effective.spec.hibernates());
+        let rejected = || {
+            let (served, (_, desired)) = self.record.served.as_ref().zip(seen)?;
+            rollout::still_rejected(before.as_ref()?, &served.options, &desired.options)
+        };
+        rolling.change = if hibernates && before.as_ref().is_some_and(|one| one.stage == Stage::Rejected) {
+            rejected()
+        } else {
+            due.or_else(|| before.filter(|one| is_unsure && one.stage.has_begun()))
+        };
         rolling.admitted.take_if(|_| rolling.change.is_none());
         let wave = self.local_spec.as_ref().map_or(DEFAULT_WAVE, |own| own.wave);
         let executor = seen.and_then(|(view, _)| view.site_of(view.leader?)).cloned();

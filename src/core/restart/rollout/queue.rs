@@ -21,7 +21,7 @@ pub const PLACE_MS: u64 = 1_800_000;
 pub const TRIAL_MS: u64 = 600_000;
 /// A voter has to be alive with a change for so long before more etcds try it.
 const PROOF_MS: u64 = 10_000;
-/// Within this time a new agent has seen all its etcds, and one commit has reached the etcds of a lower wave.
+/// Within this time a new agent has seen all its etcds, and one commit has reached all that it changes or takes back.
 const GATHER_MS: u64 = 30_000;
 /// Sites that execute take turns of this length by the wall clock, so that they do not fill the same place.
 const TURN_S: u64 = 5;
@@ -65,6 +65,8 @@ struct Entry {
     due_at: u64,
     stage_at: u64,
     begun_at: Option<u64>,
+    /// When the brake has last held it.
+    halted_at: Option<u64>,
 }
 
 impl Entry {
@@ -92,7 +94,8 @@ type Scope<'a> = Option<&'a ObjectName>;
 /// The etcds of one scope in which one item is due.
 #[derive(Debug, Default)]
 struct Tally<'a> {
-    failed: Vec<&'a FederationKey>,
+    /// With their waves.
+    failed: Vec<(u16, &'a FederationKey)>,
     trying: usize,
     /// The lowest wave, with the etcd that is likely to finish it.
     lowest: Option<(u16, std::cmp::Reverse<&'a FederationKey>)>,
@@ -101,7 +104,9 @@ struct Tally<'a> {
 impl<'a> Tally<'a> {
     fn add(&mut self, entry: &'a Entry, now: u64) {
         match (entry.stage(), now.saturating_sub(entry.stage_at)) {
-            (Some(Stage::Rejected), _) | (Some(Stage::Starting), TRIAL_MS..) => self.failed.push(&entry.key),
+            (Some(Stage::Rejected), _) | (Some(Stage::Starting), TRIAL_MS..) => {
+                self.failed.push((entry.report.wave, &entry.key))
+            }
             (Some(Stage::Trying | Stage::Starting), ..PLACE_MS) | (Some(Stage::Running), ..PROOF_MS) => {
                 self.trying += 1;
             }
@@ -147,10 +152,12 @@ impl Queue {
     /// The brake and the waves, for one item of a change.
     fn permits(&self, entry: &Entry, item: &SmolStr, tallies: &Tallies<'_>) -> Result<(), Reason> {
         let all = || self.scopes(entry).filter_map(|scope| tallies.get(&(scope, item)));
-        let failed: BTreeSet<String> = all().flat_map(|one| &one.failed).map(ToString::to_string).collect();
+        let failed: BTreeSet<_> = all().flat_map(|one| &one.failed).collect();
         let limit = usize::from(self.limits.halt_after);
-        if failed.len() >= limit {
-            let names = failed.iter().take(limit).cloned().collect::<Vec<_>>().join(", ");
+        // A lower wave that has rejected the change never finishes it.
+        if failed.len() >= limit || failed.first().is_some_and(|(wave, _)| *wave < entry.report.wave) {
+            let names =
+                failed.iter().take(limit).map(|(_, key)| key.to_string()).collect::<Vec<_>>().join(", ");
             let reason = Reason::new(Code::RolloutHalted).site(&self.site);
             return Err(reason
                 .numbers(failed.len() as u64, limit as u64)
@@ -200,7 +207,9 @@ impl Queue {
             let follows = self
                 .scopes(entry)
                 .any(|scope| first_wave.get(&scope).is_some_and(|first| *first < entry.report.wave));
-            let gathers = is_new || (follows && now.saturating_sub(entry.due_at) < GATHER_MS);
+            let is_recent = |at: u64| now.saturating_sub(at) < GATHER_MS;
+            let gathers =
+                is_new || (follows && is_recent(entry.due_at)) || entry.halted_at.is_some_and(is_recent);
             let refusals = entry.items().filter_map(|item| self.permits(entry, item, &tallies).err());
             let refusal = refusals.min_by_key(|reason| reason.code != Code::RolloutHalted);
             let refusal = refusal.or_else(|| (gathers || free == 0).then(|| self.waits()));
@@ -219,7 +228,11 @@ impl Queue {
         let second = now / 1_000;
         let known = self.answers.take().filter(|(at, _)| *at >= second);
         let known = known.unwrap_or_else(|| (second, self.decide(now)));
-        self.answers.insert(known).1.get(&ticket).cloned()
+        let answer = self.answers.insert(known).1.get(&ticket).cloned()?;
+        if answer.as_ref().is_err_and(|reason| reason.code == Code::RolloutHalted) {
+            self.entries.get_mut(&ticket)?.halted_at = Some(now);
+        }
+        Some(answer)
     }
 
     /// Clocks that disagree make sites admit at the same time, and never make one wait for another.
@@ -259,7 +272,10 @@ impl Rollouts {
         let mut queue = self.lock();
         queue.tickets += 1;
         let (number, report) = (queue.tickets, Report { wave: u16::MAX, executor: None, change: None });
-        queue.entries.insert(number, Entry { key, report, due_at: now, stage_at: now, begun_at: None });
+        queue.entries.insert(
+            number,
+            Entry { key, report, due_at: now, stage_at: now, begun_at: None, halted_at: None },
+        );
         queue.answers = None;
         drop(queue);
         Ticket { rollouts: self.clone(), number }

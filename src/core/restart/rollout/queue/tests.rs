@@ -80,7 +80,23 @@ fn the_brake_holds_the_same_change_of_the_same_tenant() {
     assert_eq!(east.ask("a/3"), "RolloutHalted new in a/1, a/2", "a program that hangs counts too");
     assert!(east.goes("b/1") && east.goes("a/4"));
     east.set(&["a/2"], 1, None);
+    east.now += GATHER_MS - 1_000;
+    assert!(
+        east.ask("a/3").starts_with("RolloutWaits"),
+        "the commit that takes it back may reach this etcd last"
+    );
+    east.now += 1_000;
     assert!(east.goes("a/3"));
+}
+
+#[test]
+fn one_rejection_in_a_lower_wave_halts_the_higher_ones() {
+    let mut east = Site::new(4, &[]);
+    east.set(&["a/first"], 0, Some(("new", Stage::Rejected)));
+    east.set(&["a/same"], 0, Some(("new", Stage::Ready)));
+    east.set(&["a/later"], 1, Some(("new", Stage::Ready)));
+    assert_eq!(east.ask("a/later"), "RolloutHalted new in a/first");
+    assert!(east.goes("a/same"));
 }
 
 #[test]
