@@ -97,7 +97,8 @@ pub(super) async fn run(args: Args) -> Outcome {
         flags.extend(["--writes".to_owned(), format!("--since={since}s")].into_iter().filter(|_| writes));
         return pod.run(&flags.iter().map(String::as_str).collect::<Vec<_>>(), Stdio::inherit()).await;
     } else if writes {
-        let report = writes::Report::read(&client, &status, &keys, (since, depth)).await?;
+        let report = writes::Report::read(&client, &status, &keys, (since, depth)).await;
+        let report = report.map_err(|failure| explained(failure, &status))?;
         print(&match output {
             Plain::Json => json::json(&report)?,
             Plain::Yaml => json::yaml(&report)?,
@@ -106,8 +107,13 @@ pub(super) async fn run(args: Args) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     } else {
         // The sizes of the members are of use without them.
-        let found = prefixes(&client, &status, &keys, depth).await;
-        largest = found.inspect_err(|failure| eprintln!("warning: no prefixes: {failure}")).ok();
+        match prefixes(&client, &status, &keys, depth).await.map_err(|failure| explained(failure, &status)) {
+            Ok(found) => largest = Some(found),
+            Err(failure) => {
+                eprintln!("warning: no prefixes: {}", failure.causes());
+                failure.remedy().iter().for_each(|remedy| eprintln!("hint: {remedy}"));
+            }
+        }
     }
     let member = |m: &MemberStatus| json!({"name": m.name, "dbSize": m.db_size, "dbInUse": m.db_in_use, "quota": m.quota, "volumeFree": m.volume_free});
     let value = json!({
@@ -120,6 +126,18 @@ pub(super) async fn run(args: Args) -> Outcome {
         Plain::Table => text(&status, largest.as_ref()),
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// Why the backups could not be read, if the status has a plainer cause than a missing folder.
+fn explained(failure: Failure, status: &Status) -> Failure {
+    match super::snapshots::require_backups(status) {
+        Err(switched_off) => switched_off,
+        Ok(()) if status.backup.revision.is_none() && failure.remedy().is_none() => {
+            let name = full_name(status);
+            failure.hint(format!("{name} has no backup yet; `quorate snapshots {name} --now` waits for one"))
+        }
+        Ok(()) => failure,
+    }
 }
 
 /// The revision of the newest local backup, and its largest prefixes.

@@ -63,7 +63,7 @@ pub(super) async fn run(args: Args) -> Outcome {
             Ok(all) => {
                 let site = client.site().await.unwrap_or_default();
                 let text = if problems {
-                    problems::render(&all, output)
+                    problems::render(&all, &site.problems, output)
                 } else {
                     render(&all, federation.is_some(), output)
                 };

@@ -12,6 +12,7 @@ use super::sort::Sorter;
 use crate::Error;
 use crate::artefact::Artefact;
 use crate::catalogue::Listed;
+use crate::restore::BUMP;
 use crate::usage::prefix;
 
 /// The bytes of names that are summed up in memory. A key that is written all the time then reaches the disk rarely.
@@ -54,13 +55,20 @@ fn of_epoch<'a>(files: &[&'a Listed], mut covered: u64, spans: &mut Vec<Span<'a>
 
 /// Where each change since a time is read, and which are missing. No revision is in two spans.
 pub fn spans(files: &[Listed], since: i64) -> Vec<Span<'_>> {
-    let (mut spans, mut before) = (Vec::new(), 1);
+    let (mut spans, mut before) = (Vec::new(), 1_u64);
     for epoch in files.iter().map(|file| file.epoch).collect::<BTreeSet<_>>() {
         let mut own: Vec<_> = files.iter().filter(|file| file.epoch == epoch).collect();
         own.sort_by_key(|file| (file.last, file.full));
-        // A restore raises the revisions, unless it starts empty.
-        let continues = own.first().is_some_and(|first| first.last > before);
-        of_epoch(&own, if continues { before } else { 1 }, &mut spans);
+        let covered = match own.first().map_or(0, |first| first.last) {
+            // A restore raises the revisions, and nothing has happened in those that it skips.
+            first if before > 1 && first > before.saturating_add(BUMP / 2) => {
+                first.min(before.saturating_add(BUMP))
+            }
+            first if first > before => before,
+            // It has started empty.
+            _ => 1,
+        };
+        of_epoch(&own, covered, &mut spans);
         before = own.last().map_or(before, |last| last.last);
     }
     // The time of a file is rounded down.
@@ -289,6 +297,14 @@ mod tests {
     fn a_restore_counts_nothing_twice() {
         let files = [[1, -1, 1], [1, 2, 20], [2, -1, 1_015], [2, 1_016, 1_020], [3, -1, 1], [3, 2, 5]];
         assert_eq!(divided(&files, 0), ["delta 2..=20", "gap 21..=1015", "delta 1016..=1020", "delta 2..=5"]);
+    }
+
+    #[test]
+    fn the_revisions_that_a_restore_skips_are_no_gap() {
+        let after = |first| divided(&[[1, -1, 1], [1, 2, 20], [2, -1, first]], 0);
+        assert_eq!(after(1_000_000_015), ["delta 2..=20"]);
+        assert_eq!(after(1_000_000_020), ["delta 2..=20"]);
+        assert_eq!(after(1_000_000_023), ["delta 2..=20", "gap 1000000021..=1000000023"]);
     }
 
     #[test]

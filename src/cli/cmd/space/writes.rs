@@ -1,12 +1,15 @@
 //! `quorate space --writes`: who writes, from the backups at this site.
 
 use std::fmt::Write as _;
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use quorate_backup::remote::Meter;
-use quorate_backup::work;
+use quorate_backup::{Error, store, work};
 use quorate_core::condition::Status;
+use quorate_link::causes::chain;
 use quorate_link::clock::{Clock, rfc3339};
+use quorate_snapshot::artefact::Artefact;
 use quorate_snapshot::keyspace::writes::{Busy, Counter, Periods, Writes, spans};
 use serde::Serialize;
 
@@ -67,6 +70,24 @@ fn time(seconds: i64) -> String {
     rfc3339(seconds.max(0).cast_unsigned())
 }
 
+/// A file that is missing or cut off is a gap like any other.
+fn unless_lost(opened: Result<Artefact, Error>) -> Result<Option<Artefact>, Failure> {
+    let is_lost = |error: &Error| match error {
+        Error::Store(store::Error::Unreadable { source, .. }) => source.kind() == ErrorKind::NotFound,
+        Error::File { source, .. } => {
+            matches!(source, quorate_snapshot::Error::Damaged(_) | quorate_snapshot::Error::Checksum)
+        }
+        _ => false,
+    };
+    match opened {
+        Err(error) if is_lost(&error) => {
+            eprintln!("warning: the writes in this file are not counted: {}", chain(&error));
+            Ok(None)
+        }
+        opened => opened.map(Some).map_err(failed),
+    }
+}
+
 impl Report {
     /// Reads the last so many seconds, and as many before them.
     pub(super) async fn read(
@@ -87,13 +108,16 @@ impl Report {
         let (mut counter, mut gaps) =
             (Counter::new([since - seconds, since], depth.into()).map_err(damaged)?, Vec::new());
         for span in spans {
-            let Some(file) = span.file.cloned() else {
+            let artefact = match span.file {
+                Some(file) => unless_lost(location.artefact(file, &meter).await)?,
+                None => None,
+            };
+            let Some((file, artefact)) = span.file.cloned().zip(artefact) else {
                 let (first, last) = span.revisions.into_inner();
                 gaps.push(Gap { epoch: span.epoch, first, last, until: time(span.ended.saturating_add(1)) });
                 continue;
             };
-            let (artefact, revisions) =
-                (location.artefact(&file, &meter).await.map_err(failed)?, span.revisions);
+            let revisions = span.revisions;
             counter = work(move || counter.read(&artefact, &file, &revisions).map(|()| counter))
                 .await
                 .map_err(damaged)?;
@@ -150,4 +174,15 @@ fn a_period_is_a_length_of_time() {
     for text in ["", "10", "0s", "-1h", "1h ago", "8:00x", "1 month", "99999999h"] {
         assert!(period(text).is_err(), "{text}");
     }
+}
+
+#[test]
+fn only_a_file_that_is_lost_counts_as_a_gap() {
+    let unreadable =
+        |kind: ErrorKind| store::Error::Unreadable { name: String::new(), source: kind.into() }.into();
+    let cut_off = Error::File { name: String::new(), source: quorate_snapshot::Error::Damaged("cut off") };
+    let encrypted = Error::KeyMissing { name: String::new(), recipients: Vec::new() };
+    let errors =
+        [unreadable(ErrorKind::NotFound), cut_off, unreadable(ErrorKind::PermissionDenied), encrypted];
+    assert_eq!(errors.map(|error| unless_lost(Err(error)).is_ok()), [true, true, false, false]);
 }

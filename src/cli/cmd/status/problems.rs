@@ -9,7 +9,11 @@ use crate::failure::Failure;
 use crate::output::table::{count, table};
 use crate::output::{Format, json};
 
-pub(super) fn render(all: &[Status], output: Format) -> Result<String, Failure> {
+/// The caller prints the `unreadable` files of the agent after a table. A list of statuses has no place for them.
+pub(super) fn render(all: &[Status], unreadable: &[String], output: Format) -> Result<String, Failure> {
+    for problem in unreadable.iter().filter(|_| matches!(output, Format::Json | Format::Yaml)) {
+        eprintln!("warning: the agent cannot read {problem}");
+    }
     let mut troubled: Vec<&Status> = all.iter().filter(|status| !problems(status).is_empty()).collect();
     troubled.sort_by_key(|status| (health(status), full_name(status)));
     let row = |status: &&Status| {
@@ -22,6 +26,9 @@ pub(super) fn render(all: &[Status], output: Format) -> Result<String, Failure> 
     match (output, troubled.first()) {
         (Format::Json, _) => json::json(&troubled),
         (Format::Yaml, _) => json::yaml(&troubled),
+        (Format::Table | Format::Wide, None) if !unreadable.is_empty() => {
+            Ok(format!("problems in {}, and in no status\n", count(unreadable.len(), "file")))
+        }
         (Format::Table | Format::Wide, None) => {
             Ok(format!("no problems in {}\n", count(all.len(), "federation")))
         }
@@ -49,9 +56,13 @@ fn only_troubled_etcds_are_listed() {
         with("waits", Some(Code::RolloutWaits)),
         with("rests", Some(Code::Hibernated)),
     ];
-    assert_eq!(render(&all, Format::Table).unwrap(), "no problems in 3 federations\n");
-    assert_eq!(render(&all, Format::Json).unwrap().trim(), "[]");
+    assert_eq!(render(&all, &[], Format::Table).unwrap(), "no problems in 3 federations\n");
+    assert_eq!(render(&all, &[], Format::Json).unwrap().trim(), "[]");
+    assert_eq!(
+        render(&all, &["a.yaml".to_owned()], Format::Table).unwrap(),
+        "problems in 1 file, and in no status\n"
+    );
     all.push(Status { alarms: vec!["NOSPACE".to_owned()], ..with("halted", Some(Code::RolloutHalted)) });
-    let text = render(&all, Format::Table).unwrap();
+    let text = render(&all, &[], Format::Table).unwrap();
     assert!(text.contains("RolloutHalted, NOSPACE") && text.contains("1 of 4 federations"), "{text}");
 }
