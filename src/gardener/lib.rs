@@ -29,10 +29,11 @@ use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::Client;
-use kube::api::{Api, DynamicObject};
+use kube::api::{Api, ApiResource, DynamicObject};
 use kube::runtime::controller::{Action, Config, Controller, Error};
 use kube::runtime::reflector::ObjectRef;
-use kube::runtime::watcher;
+use kube::runtime::reflector::store::Writer;
+use kube::runtime::{WatchStreamExt as _, watcher};
 use quorate_api::config::SiteConfig;
 use quorate_kubernetes::names;
 use quorate_kubernetes::watch::EXPIRED;
@@ -77,7 +78,7 @@ async fn run(client: &Client, config: &SiteConfig) {
         let (listed, federations) =
             (watcher::Config::default().page_size(PAGE), quorate_kubernetes::client::resource());
         let ours = listed.clone().labels(&format!("{}={}", names::KIND, api::KIND));
-        let etcds = Controller::new_with(seed.api(namespace, &etcds), listed.clone(), etcds);
+        let etcds = trimmed(seed.api(namespace, &etcds), &listed, etcds);
         let mut etcds = etcds.owns_with(seed.api(namespace, &federations), federations, ours);
         if namespace.is_none() {
             let (all, known) = (Api::<Namespace>::all(client.clone()), etcds.store());
@@ -88,13 +89,27 @@ async fn run(client: &Client, config: &SiteConfig) {
             });
         }
         let extensions = seed.api(namespace, &extension::resource());
-        let extensions = Controller::new_with(extensions, listed.clone(), extension::resource());
+        let extensions = trimmed(extensions, &listed, extension::resource());
         all.push(follow(extensions, |one, seed| extension::reconcile(one, seed).boxed(), Arc::clone(&seed)));
-        let tasks = Controller::new_with(seed.api(namespace, &tasks), listed, tasks);
+        let tasks = trimmed(seed.api(namespace, &tasks), &listed, tasks);
         all.push(follow(etcds, |etcd, seed| etcd::reconcile(etcd, seed).boxed(), Arc::clone(&seed)));
         all.push(follow(tasks, |task, seed| task::reconcile(task, seed).boxed(), Arc::clone(&seed)));
     }
     future::join_all(all).await;
+}
+
+/// A controller that keeps of `managedFields` only who has written and when. The lists of fields are as large as the object.
+fn trimmed(
+    api: Api<DynamicObject>,
+    listed: &watcher::Config,
+    kind: ApiResource,
+) -> Controller<DynamicObject> {
+    let writer = Writer::new(kind.clone());
+    let store = writer.as_reader();
+    let objects = watcher(api, listed.clone()).modify(|object| {
+        object.metadata.managed_fields.iter_mut().flatten().for_each(|entry| entry.fields_v1 = None);
+    });
+    Controller::for_stream_with(objects.reflect(writer).applied_objects(), store, kind)
 }
 
 async fn follow(controller: Controller<DynamicObject>, reconcile: Reconcile, seed: Arc<Seed>) {
