@@ -11,6 +11,8 @@ use crate::federation::spec::Spec;
 use crate::id::{Epoch, Generation, MemberId, SiteName, Uid};
 use crate::intent::HeldIntent;
 use crate::intent::record::{Activated, Record};
+use crate::node;
+use crate::served::Served;
 
 /// The notice that participating sites send to a removed one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +34,12 @@ impl Record {
         let before = self.effective.iter().flat_map(|old| old.spec.sites().cloned());
         self.former.extend(before);
         self.former.retain(|site| !activated.spec.has_site(site));
+        // A site that learns of a lower quota after an absence may start its member before it sees any voter.
+        let options = |of: &Activated| node::options(&of.spec, of.timing);
+        let old = self.effective.as_deref().map(options);
+        if let Some(options) = old.filter(|old| options(&activated).quota_bytes < old.quota_bytes) {
+            self.served.get_or_insert_with(|| Box::new(Served { options, rejected: None }));
+        }
         self.effective = Some(Arc::new(activated));
     }
 
@@ -216,6 +224,18 @@ mod tests {
         record.seeded = Some(Seeded { epoch: Epoch(1), cluster: ClusterId(0xc), member: MemberId(1) });
         record.activate(activated(generation, names));
         record
+    }
+
+    #[test]
+    fn a_lower_quota_is_unproven_from_its_activation() {
+        let mut record = record(1, &["east"]);
+        let mut kept_after = |quota: u64| {
+            let mut next = activated(2, &["east"]);
+            Arc::make_mut(&mut next.spec).etcd.get_or_insert_default().quota_bytes = Some(quota << 30);
+            record.activate(next);
+            record.served.as_ref().map(|served| served.options.quota_bytes >> 30)
+        };
+        assert_eq!([4, 4, 3, 1].map(&mut kept_after), [None, None, Some(4), Some(4)]);
     }
 
     fn incarnation(state: IncarnationState, archived: bool) -> Incarnation {

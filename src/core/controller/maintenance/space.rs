@@ -156,7 +156,7 @@ impl Controller {
             }
             Stage::Resting(until) if self.now >= until => {
                 // The compaction makes an automatic defragmentation due, which may have been faster.
-                let before = std::mem::take(&mut self.space.before);
+                let before = &self.space.before;
                 let needs = |m: &&MemberView| {
                     let missing = !m.liveness.alive() && space::is_full(view) && !token::starts(view, m);
                     !missing && (before.contains(&mark(m)) || m.space.size > m.space.in_use + LITTLE)
@@ -175,6 +175,16 @@ impl Controller {
             Stage::Ending(at) if view.leader.is_some() && !view.voters().any(|m| token::starts(view, m)) => {
                 if !space::is_full(view) {
                     return Ok(None);
+                }
+                // A voter that was left out and has come back would raise the alarm again.
+                let is_late = |m: &&MemberView| {
+                    m.liveness.alive()
+                        && self.space.before.contains(&mark(m))
+                        && m.space.size > m.space.in_use + LITTLE
+                };
+                let late: Vec<_> = view.voters().filter(is_late).map(mark).collect();
+                if !late.is_empty() {
+                    return Ok(Some(Stage::Restarting(late)));
                 }
                 match (space::relieved(view), local) {
                     (Err(reason), _) if self.now - since >= STALE_MS => return Err(reason),

@@ -105,7 +105,7 @@ impl<'a> Tally<'a> {
     fn add(&mut self, entry: &'a Entry, now: u64) {
         match (entry.stage(), now.saturating_sub(entry.stage_at)) {
             (Some(Stage::Rejected), _) | (Some(Stage::Starting), TRIAL_MS..) => {
-                self.failed.push((entry.report.wave, &entry.key))
+                self.failed.push((entry.report.wave, &entry.key));
             }
             (Some(Stage::Trying | Stage::Starting), ..PLACE_MS) | (Some(Stage::Running), ..PROOF_MS) => {
                 self.trying += 1;
