@@ -10,8 +10,10 @@ use serde::Deserialize;
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct RolloutsFile {
     /// How many etcds change at a time. Default: 4.
+    #[schemars(range(min = 1))]
     pub(super) at_once: Option<u16>,
     /// After so many etcds have rejected a change, no further one begins it. Default: 2.
+    #[schemars(range(min = 1))]
     pub(super) halt_after: Option<u16>,
     /// The namespaces whose waves and rejections count for all namespaces; `*` stands for every one. Those of any other
     /// namespace count only within it. Default: `*` with `kubernetes.gardener`, and otherwise none.
