@@ -30,6 +30,9 @@ key() {
   if have sha256sum; then sha256sum; else shasum -a 256; fi | cut -c 1-16
 }
 
+# Packages with compiled parts work only with the minor of Python that installed them.
+python_tag() { python3 -c 'import sys; print(sys.implementation.cache_tag)'; }
+
 minutes() { printf '%d min %02d s' $(($1 / 60)) $(($1 % 60)); }
 
 # keep NAME COMMAND...: creates the folder NAME of the cache, once. COMMAND fills a new folder, given as its last

@@ -4,18 +4,19 @@
 # shellcheck source=e2e/stack/lib.sh
 source "$(dirname "$0")/lib.sh"
 
-version=4.1.5
+version=4.1.6
 
 packages() { # FOLDER
   python3 -m pip install --quiet --disable-pip-version-check --target "$1" "patroni[etcd3,psycopg3]==$version" >&2
 }
 
 "$stack/setup.sh" postgres
-keep "patroni-$version" packages
+name=patroni-$version-$(python_tag)
+keep "$name" packages
 [[ $1 != --install ]] || exit 0
 
 programs=(/usr/lib/postgresql/*/bin)
-PYTHONPATH=$(cache_dir)/patroni-$version PATH=${programs[-1]}:$PATH
+PYTHONPATH=$(cache_dir)/$name PATH=${programs[-1]}:$PATH
 export PYTHONPATH PATH
 # PostgreSQL refuses to run as root, so root has another number in its user namespace.
 # shellcheck disable=SC2016 # the inner shell expands them

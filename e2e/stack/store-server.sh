@@ -7,8 +7,8 @@
 source "$(dirname "$0")/lib.sh"
 
 moto=5.2.7
-azurite=3.37.0
-azure_sdk=12.29.1
+azurite=3.38.0
+azure_sdk=12.34.0
 
 python_server() { # FOLDER
   python3 -m venv "$1" && "$1/bin/pip" install --quiet --disable-pip-version-check "moto[server]==$moto" >&2
@@ -23,8 +23,10 @@ folder_of() { # KIND -> the folder with the server, made if need be
     gofakes3) "$stack/build.sh" gofakes3 ;;
     moto)
       have python3 || die "moto needs python3"
-      keep "moto-$moto" python_server
-      printf '%s/moto-%s\n' "$(cache_dir)" "$moto"
+      local name
+      name=moto-$moto-$(python_tag)
+      keep "$name" python_server
+      printf '%s/%s\n' "$(cache_dir)" "$name"
       ;;
     azurite)
       have npm || die "azurite needs npm"
