@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-go@v5
-        with: {go-version: "1.26", cache: false}
+        with: {go-version: "1.27", cache: false}
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup toolchain install && sudo install -d -o "$USER" "$QUORATE_CACHE"
       # The cache has the builds of etcd, Kubernetes and the tools. Those of quorate are too large for it.

@@ -15,7 +15,7 @@ jobs:
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
       - uses: actions/setup-go@v5
-        with: {go-version: "1.26", cache: false}
+        with: {go-version: "1.27", cache: false}
       - name: Install the compilers for both architectures
         run: |
           sudo apt-get update

@@ -15,7 +15,7 @@ module_of() { # NAME -> the folder with its go.mod
 }
 
 folder_of() { # MODULE -> the name of its folder in the cache
-  have go || die "building $1 needs Go 1.26 or newer on PATH; or, if it is etcd, point QUORATE_ETCD_DIR at a folder with it"
+  have go || die "building $1 needs Go 1.27 or newer on PATH; or, if it is etcd, point QUORATE_ETCD_DIR at a folder with it"
   printf '%s-%s' "$1" "$( (cd "$stack/$1" && cat ./*.mod ./*.sum ./*.go && go version) | key)"
 }
 

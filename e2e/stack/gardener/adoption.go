@@ -13,7 +13,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
@@ -30,7 +29,7 @@ func (s *shoot) patch(object client.Object, text string, values ...any) step {
 }
 
 func (s *shoot) annotate(name, value string) step {
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+	namespace := &corev1.Namespace{Name: s.namespace}
 	const text = `{"metadata": {"labels": {%q: "true"}, "annotations": {%q: %q}}}`
 	return s.patch(namespace, text, optInLabel, "quorate.dev/"+name, value)
 }
@@ -96,7 +95,7 @@ func (s *shoot) running(count int) step {
 }
 
 func (s *shoot) oldSet() *appsv1.StatefulSet {
-	return &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "etcd-main"}}
+	return &appsv1.StatefulSet{Namespace: s.namespace, Name: "etcd-main"}
 }
 
 // untouched: nobody has changed the StatefulSet since etcd-druid created it.
@@ -145,7 +144,7 @@ func (s *shoot) fence(ctx context.Context) error {
 		return s.client.Status().Patch(ctx, before, client.RawPatch(types.MergePatchType, []byte(`{"status": {"replicas": 9}}`)))
 	}
 	restart := func(ctx context.Context) error {
-		return s.client.Delete(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "etcd-main-1"}})
+		return s.client.Delete(ctx, &corev1.Pod{Namespace: s.namespace, Name: "etcd-main-1"})
 	}
 	return s.underLoad(ctx, restart, rollout, asleep, denied(status), s.untouched, s.voters(map[string]int{druids: 3, "seed": 2}), s.healthy(s.main))
 }

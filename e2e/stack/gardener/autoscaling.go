@@ -13,7 +13,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	vpa "k8s.io/autoscaler/vertical-pod-autoscaler/pkg/apis/autoscaling.k8s.io/v1"
@@ -27,7 +26,7 @@ import (
 
 // autoscaler names the one that gardenlet creates for etcd-main.
 func (s *shoot) autoscaler() *vpa.VerticalPodAutoscaler {
-	return &vpa.VerticalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "etcd-main"}}
+	return &vpa.VerticalPodAutoscaler{Namespace: s.namespace, Name: "etcd-main"}
 }
 
 // deployLimited creates three members with a memory limit, which gardenlet itself never sets.
@@ -49,7 +48,7 @@ func (s *shoot) limitRange(ctx context.Context) error {
 	if err := s.begin(ctx, true); err != nil {
 		return err
 	}
-	limits := &corev1.LimitRange{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "least"}}
+	limits := &corev1.LimitRange{Namespace: s.namespace, Name: "least"}
 	limits.Spec.Limits = []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, Min: corev1.ResourceList{"memory": resource.MustParse("400M")}}}
 	if err := errors.Join(s.client.Create(ctx, limits), s.deployLimited(ctx)); err != nil {
 		return err

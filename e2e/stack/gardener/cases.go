@@ -287,7 +287,7 @@ func (s *shoot) refusals(ctx context.Context) error {
 
 // end deletes the namespace, and waits until it is gone.
 func (s *shoot) end(ctx context.Context) error {
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+	namespace := &corev1.Namespace{Name: s.namespace}
 	if err := s.client.Delete(ctx, namespace); err != nil {
 		return err
 	}

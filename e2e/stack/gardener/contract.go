@@ -51,7 +51,7 @@ func webhooks() (*httptest.Server, *registration.MutatingWebhookConfiguration) {
 	routes := http.NewServeMux()
 	server := httptest.NewTLSServer(routes)
 	root := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	all := &registration.MutatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{GenerateName: "contract-"}}
+	all := &registration.MutatingWebhookConfiguration{GenerateName: "contract-"}
 	for index, r := range rows {
 		number := strconv.Itoa(index)
 		routes.Handle("/"+number, &admission.Webhook{Handler: admission.HandlerFunc(r.admit)})
@@ -97,7 +97,7 @@ func (s *shoot) lacking(index int, cases map[string]yardstick) (noticed, err err
 		return nil, err
 	}
 	defer func() {
-		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+		namespace := &corev1.Namespace{Name: s.namespace}
 		err = errors.Join(err, s.client.Delete(context.Background(), namespace))
 	}()
 	names := strings.Fields(rows[index].cases)

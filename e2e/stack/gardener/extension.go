@@ -10,7 +10,6 @@ import (
 	"github.com/gardener/gardener/pkg/component/extensions/extension"
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // extension drives an Extension of the type quorate through all operations of gardenlet.
@@ -30,7 +29,7 @@ func (s *shoot) extension(ctx context.Context) error {
 	if err == nil || !strings.Contains(err.Error(), optInLabel) {
 		return fmt.Errorf("without the label it ends with: %v", err)
 	}
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+	namespace := &corev1.Namespace{Name: s.namespace}
 	restore := func(ctx context.Context) error { return destination.RestoreAfterKubeAPIServer(ctx, &core.ShootState{}) }
 	return steps(ctx, s.patch(namespace, `{"metadata": {"labels": {%q: "true"}}}`, optInLabel),
 		source.DeployAfterKubeAPIServer, source.WaitAfterKubeAPIServer,

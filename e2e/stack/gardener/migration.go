@@ -121,7 +121,7 @@ func (s *shoot) fromDruid(ctx context.Context) error {
 	}
 	confirm := func(ctx context.Context) error {
 		patch := []byte(`{"metadata": {"annotations": {"quorate.dev/restore-revision": "411"}}}`)
-		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: moved.namespace}}
+		namespace := &corev1.Namespace{Name: moved.namespace}
 		return s.client.Patch(ctx, namespace, client.RawPatch(types.MergePatchType, patch))
 	}
 	restored := func(ctx context.Context) error {

@@ -17,7 +17,7 @@ func (s *shoot) destination(ctx context.Context) (err error) {
 	}
 	next, all := s.next, &corev1.SecretList{}
 	if err := errors.Join(
-		next.create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}),
+		next.create(ctx, &corev1.Namespace{Name: s.namespace}),
 		s.client.List(ctx, all, client.InNamespace(s.namespace), client.MatchingLabels{"managed-by": "secrets-manager"}),
 	); err != nil {
 		return err
@@ -29,7 +29,7 @@ func (s *shoot) destination(ctx context.Context) (err error) {
 	// The first node of the second cluster.
 	next.bucket, next.keys, next.address = secondBucket, s.keys, "10.99.0.21:30079"
 	outside := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "outside"},
+		Namespace: s.namespace, Name: "outside",
 		Spec: corev1.ServiceSpec{
 			Type: corev1.ServiceTypeNodePort, Ports: []corev1.ServicePort{{Port: 2379, NodePort: 30079}},
 			Selector: map[string]string{"quorate.dev/federation": "etcd-main", "app.kubernetes.io/component": "member"},
@@ -85,6 +85,6 @@ func (s *shoot) move(ctx context.Context) error {
 
 // arrived ends the move in one seed.
 func (s *shoot) arrived(ctx context.Context) error {
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+	namespace := &corev1.Namespace{Name: s.namespace}
 	return s.patch(namespace, `{"metadata": {"annotations": {"quorate.dev/move": null}}}`)(ctx)
 }

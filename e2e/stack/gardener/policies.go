@@ -64,12 +64,10 @@ func (s *shoot) derived(ctx context.Context) (policies, error) {
 // caller creates a pod with a label that Gardener gives its clients of etcd. No scheduler starts it.
 func (s *shoot) caller(ctx context.Context, namespace, name, label string) (corev1.Pod, error) {
 	pod := corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: namespace, Name: name, Labels: map[string]string{"networking.resources.gardener.cloud/" + label: "allowed"},
-		},
+		Namespace: namespace, Name: name, Labels: map[string]string{"networking.resources.gardener.cloud/" + label: "allowed"},
 		Spec: corev1.PodSpec{SchedulerName: "none", Containers: []corev1.Container{{Name: "none", Image: "quorate.test/none"}}},
 	}
-	err := client.IgnoreAlreadyExists(s.client.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}))
+	err := client.IgnoreAlreadyExists(s.client.Create(ctx, &corev1.Namespace{Name: namespace}))
 	return pod, errors.Join(err, until(ctx, "the pod "+name, func() error { return client.IgnoreAlreadyExists(s.client.Create(ctx, pod.DeepCopy())) }))
 }
 
@@ -83,7 +81,7 @@ func (s *shoot) amongMembers(ctx context.Context) error {
 			err = errors.Join(err, all.connect(from, to, 2380))
 		}
 		for _, port := range []int{2379, 2380, 8444} {
-			err = errors.Join(err, all.connect(corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: agents, Name: "agent"}}, to, port))
+			err = errors.Join(err, all.connect(corev1.Pod{Namespace: agents, Name: "agent"}, to, port))
 		}
 	}
 	return err

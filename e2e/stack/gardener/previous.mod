@@ -1,6 +1,6 @@
 module quorate.test/stack
 
-go 1.26.8
+go 1.27.0
 
 require (
 	github.com/Masterminds/semver/v3 v3.5.0

@@ -12,7 +12,6 @@ import (
 	"github.com/gardener/gardener/pkg/component/etcd/etcd"
 	secretsutils "github.com/gardener/gardener/pkg/utils/secrets"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -27,7 +26,7 @@ func (s *shoot) provided(ctx context.Context) error {
 		return err
 	}
 	authority, _ := s.secrets.Get(constants.SecretNameCAETCD)
-	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "plain-server", Namespace: s.namespace}, Data: server.Data}
+	secret := &corev1.Secret{Name: "plain-server", Namespace: s.namespace, Data: server.Data}
 	secret.Data["ca.crt"] = authority.Data[secretsutils.DataKeyCertificateBundle]
 	plain := &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd",

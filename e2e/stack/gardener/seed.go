@@ -94,6 +94,6 @@ func (s *shoot) withWebhooks(ctx context.Context, work step) error {
 func writesOf(resource string) []registration.RuleWithOperations {
 	return []registration.RuleWithOperations{{
 		Operations: []registration.OperationType{registration.Create, registration.Update},
-		Rule:       registration.Rule{APIGroups: []string{"*"}, APIVersions: []string{"*"}, Resources: []string{resource}},
+		APIGroups:  []string{"*"}, APIVersions: []string{"*"}, Resources: []string{resource},
 	}}
 }

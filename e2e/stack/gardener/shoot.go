@@ -89,7 +89,7 @@ func newShoot(ctx context.Context, seed string) (*shoot, error) {
 			return nil, err
 		}
 	}
-	class := &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: priority}}
+	class := &schedulingv1.PriorityClass{Name: priority}
 	return s, client.IgnoreAlreadyExists(c.Create(ctx, class))
 }
 
@@ -115,7 +115,7 @@ func (s *shoot) create(ctx context.Context, namespace *corev1.Namespace) error {
 	}
 	s.namespace, s.bucket, s.entry = namespace.Name, firstBucket, namespace.Name
 	bucket := &corev1.Secret{
-		ObjectMeta: metav1.ObjectMeta{Name: "etcd-backup", Namespace: s.namespace},
+		Name: "etcd-backup", Namespace: s.namespace,
 		StringData: maps.Clone(s.cloud.secret),
 	}
 	return s.client.Create(ctx, bucket)

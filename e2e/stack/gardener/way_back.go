@@ -69,7 +69,7 @@ func (s *shoot) wayBack(ctx context.Context) error {
 	scale := func(replicas int32) step {
 		return func(ctx context.Context) error { return s.main.Scale(ctx, replicas) }
 	}
-	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.namespace}}
+	namespace := &corev1.Namespace{Name: s.namespace}
 	if err := errors.Join(s.underLoad(ctx), steps(ctx, scale(0), s.main.Wait, s.running(0), s.handOver,
 		s.patch(namespace, `{"metadata": {"labels": {%q: null}, "annotations": {"quorate.dev/adopt": null}}}`, optInLabel),
 		s.patch(object.DeepCopy(), `{"metadata": {"finalizers": null, "annotations": {%q: null, %q: null}}}`,

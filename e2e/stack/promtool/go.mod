@@ -1,6 +1,6 @@
 module quorate.test/stack
 
-go 1.26.0
+go 1.27.0
 
 require github.com/prometheus/prometheus v0.315.1
 
