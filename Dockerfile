@@ -1,6 +1,6 @@
 # The image of quorate: one static program and the few files that it looks for. `make images` packs the same without an engine.
 # docker build -t quorate:dev .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates protobuf-compiler libprotobuf-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .

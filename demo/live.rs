@@ -32,7 +32,7 @@ pub(super) async fn run(stage: &RunningDemo) -> Result<ExitCode> {
 
     let terminal = std::io::stdout().is_terminal();
     let mut before = writer.acknowledged();
-    for second in 0_u32.. {
+    for second in 0..u32::MAX {
         let now = clock.elapsed();
         tokio::time::sleep(LINE_EVERY).await;
         let acknowledged = writer.acknowledged();

@@ -100,7 +100,7 @@ impl Tour<'_> {
         self.watch.until(&format!("settled voters: {}", words.join(", ")), SETTLED, good).await?;
         // A put that was dropped shows up as a gap only after its deadline.
         self.acknowledged(&self.application.writer, self.now() + writer::DEADLINE, super::FAILOVER).await?;
-        Ok(ended.get().zip(begun.get()).map(|(ended, begun)| ended.saturating_sub(begun)).unwrap_or_default())
+        Ok(ended.get().zip(begun.get()).map_or_default(|(ended, begun)| ended.saturating_sub(begun)))
     }
 
     /// Waits until a removed site runs no etcd and has archived its data.

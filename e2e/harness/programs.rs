@@ -1,6 +1,6 @@
 //! The programs that cases run. Each is built if necessary, so that no case is ever skipped.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,9 +15,10 @@ pub fn binary() -> Result<PathBuf> {
     let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     build.args(["build", "--quiet", "--workspace", "--all-features", "--bin=quorate", "--bin=quorate-demo"]);
     ensure!(build.current_dir(in_checkout("")).status()?.success(), "building quorate failed");
-    // .../target/debug/deps/<this test>
+    // A test lies somewhere below the folder of the programs.
     let own = std::env::current_exe()?;
-    Ok(own.parent().and_then(Path::parent).context("no target folder")?.join("quorate"))
+    let mut places = own.ancestors().map(|folder| folder.join("quorate"));
+    places.find(|program| program.is_file()).with_context(|| format!("no quorate above {}", own.display()))
 }
 
 /// The `quorate` of the last release.

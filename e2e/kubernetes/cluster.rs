@@ -350,7 +350,7 @@ pub(crate) async fn until<T>(
             Err(error) => last = Some(error),
         }
         if clock.elapsed() > timeout {
-            let error = last.map(|error| format!("; the last error: {error:#}")).unwrap_or_default();
+            let error = last.map_or_default(|error| format!("; the last error: {error:#}"));
             bail!("waited {timeout:?} for {what}{error}");
         }
         tokio::time::sleep(Duration::from_millis(250)).await;

@@ -352,7 +352,7 @@ pub(crate) async fn only_federation(clusters: &[Cluster]) -> Result<()> {
 
 /// Whether a condition is True.
 pub(crate) fn holds(status: &Value, kind: &str) -> bool {
-    let conditions = status["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let conditions = status["conditions"].as_array().map_or_default(Vec::as_slice);
     conditions.iter().any(|condition| condition["type"] == kind && condition["status"] == "True")
 }
 

@@ -83,7 +83,7 @@ impl Requests {
             return;
         }
         let word = |name: &str| object[name].as_str().unwrap_or_default();
-        let below = object["subresource"].as_str().map(|below| format!("/{below}")).unwrap_or_default();
+        let below = object["subresource"].as_str().map_or_default(|below| format!("/{below}"));
         let what = format!("{}/{}{below}", word("apiGroup"), word("resource"));
         if code == 403 {
             self.refused.insert(format!("{verb} {what}"));

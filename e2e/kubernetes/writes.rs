@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use jiff::{SignedDuration, Timestamp};
 use quorate_harness::sites::LoggedEvent;
 use quorate_harness::verify::{Differ, verify};
 use quorate_link::etcd::{EtcdClient, Unknown};
@@ -164,7 +164,7 @@ async fn client(cluster: &Cluster, federation: &str, files: &TempDir) -> Result<
         let client = EtcdClient::connect_at("https://localhost:2379", Some(&address), &tls).await?;
         let id = format!("{:x}", client.status().await?.header.member_id);
         let status = mesh::status(cluster, federation).await?;
-        let members = status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let members = status["members"].as_array().map_or_default(Vec::as_slice);
         Ok(members.iter().any(|member| member["id"] == id.as_str()).then_some(client))
     });
     Ok((client.await?, tls))

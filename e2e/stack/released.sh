@@ -12,6 +12,7 @@ compile() { # FOLDER
   say "building quorate of commit $commit, minutes the first time"
   mkdir "$1/source"
   git -C "$root" archive "$commit" | tar -x -C "$1/source"
+  cp "$root/rust-toolchain.toml" "$1/source" # the compiler of that time may not be installed
   sed -i '/^\[profile\./,$d' "$1/source/Cargo.toml"
   sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>"$1/source/Cargo.toml"
   # A profile of their own: cargo would otherwise take today's build of a crate with the same name for a current one.
@@ -25,7 +26,7 @@ compile() { # FOLDER
 exec "$@"
 END
   chmod +x "$1/source/rustc"
-  # The profile, the target folder and the features of the tests, so that few dependencies are compiled again.
+  # The profile, the target folder and the features of the tests, so that the dependencies that both share are compiled once.
   target=$(target_dir)
   (cd "$1/source" && CARGO_TARGET_DIR=$target QUORATE_GIT_HASH=$commit RUSTC_WORKSPACE_WRAPPER=$1/source/rustc \
     cargo build "${profile[@]}" --locked --workspace --all-features --bin quorate >&2)

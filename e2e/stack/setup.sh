@@ -18,7 +18,7 @@ cluster_packages+=(curl jq bsdutils)
 
 nextest_version=0.9.151
 nextest_oldest=0.9.143
-deny_version=0.20.2
+deny_version=0.22.3
 mutants_version=27.1.0
 
 compiles_c() { cc -xc -o /dev/null - <<<'#include <stdlib.h>

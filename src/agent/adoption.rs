@@ -231,6 +231,6 @@ mod tests {
             let chain = adoption.certify(&west, Uid(7), &request).await.unwrap().unwrap();
             adoption.install(Uid(7), &request.kind, &chain).await.unwrap();
         }
-        assert!(adoption.requests(Uid(7), &slots).await.unwrap().is_empty());
+        assert_eq!(adoption.requests(Uid(7), &slots).await.unwrap(), []);
     }
 }

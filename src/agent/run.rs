@@ -148,7 +148,7 @@ pub async fn run(options: Options, platform: Box<dyn Platform>, shutdown: Shutdo
         site = %config.site,
         version = env!("CARGO_PKG_VERSION"),
         peers = config.peers.len(),
-        mesh = %mesh_listener.local_addr().map(|a| a.to_string()).unwrap_or_default(),
+        mesh = %mesh_listener.local_addr().map_or_default(|a| a.to_string()),
         "agent started"
     );
 

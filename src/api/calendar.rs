@@ -44,7 +44,9 @@ impl Window {
         };
         let start = parsed.map_err(|error| wrong(format!("cannot be read: {}", cause(error))))?;
         // The search covers four years, and so a leap day.
-        start.find_next(Timestamp::UNIX_EPOCH).map_err(|_| wrong("never occurs".to_owned()))?;
+        start
+            .find_next(cronexpr::jiff::Timestamp::UNIX_EPOCH)
+            .map_err(|_| wrong("never occurs".to_owned()))?;
         if !(1..=MOST_HOURS).contains(hours) {
             return Err(("hours", format!("{hours} is not between 1 and {MOST_HOURS}")));
         }
@@ -69,10 +71,13 @@ impl Window {
     fn until_after(&self, after: Timestamp) -> Option<Timestamp> {
         let earliest = after.checked_sub(self.length).ok()?;
         let local = self.zone.to_datetime(earliest).checked_sub(CLOCK_CHANGE).ok()?;
-        let starts = self.start.iter_after(TimeZone::UTC.to_timestamp(local).ok()?).ok()?;
+        // cronexpr has a version of jiff of its own, so times pass as seconds.
+        let from =
+            cronexpr::jiff::Timestamp::from_second(TimeZone::UTC.to_timestamp(local).ok()?.as_second());
+        let starts = self.start.iter_after(from.ok()?).ok()?;
         starts
-            .map_while(Result::ok)
-            .filter_map(|start| self.instant(start.datetime()))
+            .map_while(|start| Timestamp::from_second(start.ok()?.timestamp().as_second()).ok())
+            .filter_map(|start| self.instant(TimeZone::UTC.to_datetime(start)))
             .find(|start| *start > earliest)
     }
 }

@@ -3,7 +3,7 @@
 use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 /// A zone by its IANA name, whatever the host has installed.
 pub(crate) fn zone(name: &str) -> Option<TimeZone> {
@@ -11,14 +11,14 @@ pub(crate) fn zone(name: &str) -> Option<TimeZone> {
 }
 
 /// Reads a time. Without `now`, which also gives the default zone, it needs a date and a zone.
-pub fn parse(text: &str, now: Option<&Zoned>) -> Result<Zoned, String> {
+pub fn parse(text: &str, now: Option<&ZonedDateTime>) -> Result<ZonedDateTime, String> {
     let text = text.trim();
     if let Some(time) = instant(text, now) {
         return Ok(time);
     }
     let named = text.rsplit_once(' ').and_then(|(local, name)| Some((local, zone(name)?)));
     let found = named.or_else(|| Some((text, now?.time_zone().clone()))).and_then(|(text, zone)| {
-        Some(zone.to_ambiguous_zoned(local(text, now.map(|now| zone.to_datetime(now.timestamp())))?))
+        Some(zone.to_ambiguous_zoned_datetime(local(text, now.map(|now| zone.to_datetime(now.timestamp())))?))
     });
     let relative = if now.is_some() { "8:00, \"yesterday 17:30\", \"10m ago\", " } else { "" };
     let found = found.ok_or_else(|| {
@@ -32,22 +32,24 @@ pub fn parse(text: &str, now: Option<&Zoned>) -> Result<Zoned, String> {
 }
 
 /// The forms that need no zone.
-fn instant(text: &str, now: Option<&Zoned>) -> Option<Zoned> {
+fn instant(text: &str, now: Option<&ZonedDateTime>) -> Option<ZonedDateTime> {
     if let Some(seconds) = text.strip_prefix('@') {
-        return Some(Timestamp::from_second(seconds.parse().ok()?).ok()?.to_zoned(TimeZone::UTC));
+        return Some(Timestamp::from_second(seconds.parse().ok()?).ok()?.to_zoned_datetime(TimeZone::UTC));
     }
     // `date`, git and Go put a blank before the offset.
     let joined = text.trim_end_matches(" UTC").replace(" +", "+").replace(" -", "-");
     if let Ok(time) = joined.parse::<Timestamp>() {
-        return Some(time.to_zoned(Pieces::parse(&joined).ok()?.to_numeric_offset()?.to_time_zone()));
+        return Some(
+            time.to_zoned_datetime(Pieces::parse(&joined).ok()?.to_numeric_offset()?.to_time_zone()),
+        );
     }
     if let Ok(time) = DateTime::strptime("%a %b %e %T UTC %Y", text) {
-        return time.to_zoned(TimeZone::UTC).ok();
+        return time.to_zoned_datetime(TimeZone::UTC).ok();
     }
     let past = if text == "now" {
         Some(Span::new())
     } else {
-        text.parse::<Span>().ok().filter(|span| span.is_negative())
+        text.parse::<Span>().ok().filter(jiff::Span::is_negative)
     };
     past.map_or_else(|| jiff::fmt::rfc2822::parse(text).ok(), |span| now?.checked_add(span).ok())
 }
@@ -76,7 +78,7 @@ fn local(text: &str, now: Option<DateTime>) -> Option<DateTime> {
 
 /// A time in seconds since 1970, in a form that [`parse`] reads.
 pub fn show(seconds: i64, zone: &TimeZone) -> String {
-    let time = Timestamp::from_second(seconds).unwrap_or_default().to_zoned(zone.clone());
+    let time = Timestamp::from_second(seconds).unwrap_or_default().to_zoned_datetime(zone.clone());
     time.strftime(if time.offset().is_zero() { "%F %T UTC" } else { "%F %T %:z" }).to_string()
 }
 

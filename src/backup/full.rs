@@ -71,7 +71,7 @@ impl Identity {
     /// An entry to fill in; `status` is that of the member that was backed up.
     pub fn entry(&self, kind: Kind, status: Option<&Status>) -> Entry {
         let of = |status: &Status| (status.header, status.version.clone(), status.storage_version.clone());
-        let (header, version, storage_version) = status.map(of).unwrap_or_default();
+        let (header, version, storage_version) = status.map_or_default(of);
         Entry {
             format: FORMAT.into(),
             federation: self.federation.to_string(),
@@ -86,7 +86,7 @@ impl Identity {
                 member: header.member_id,
                 raft_term: header.raft_term,
             },
-            at: Timestamp::try_from(Clock::wall()).map(|now| now.to_string()).unwrap_or_default(),
+            at: Timestamp::try_from(Clock::wall()).map_or_default(|now| now.to_string()),
             etcd: manifest::Etcd { cluster_id: header.cluster_id, version, storage_version },
             segment: None,
             gap: None,

@@ -55,7 +55,7 @@ pub async fn import(
 
 fn entry(identity: &Identity, file: &Listed, segment: manifest::Segment) -> Entry {
     let kind = if file.full { Kind::Full } else { Kind::Delta };
-    let at = Timestamp::from_second(file.created).map(|at| at.to_string()).unwrap_or_default();
+    let at = Timestamp::from_second(file.created).map_or_default(|at| at.to_string());
     Entry { segment: Some(segment), at, ..identity.entry(kind, None) }
 }
 

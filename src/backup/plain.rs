@@ -125,7 +125,7 @@ fn dated(key: &str) -> Option<i64> {
     let (at, day) = (0..digits.len()).find_map(day)?;
     let part = |begin| number(at + begin, 2).and_then(|part| i8::try_from(part).ok());
     let time = Time::new(part(8).unwrap_or(0), part(10).unwrap_or(0), part(12).unwrap_or(0), 0);
-    let moment = day.to_datetime(time.unwrap_or_default()).to_zoned(jiff::tz::TimeZone::UTC);
+    let moment = day.to_datetime(time.unwrap_or_default()).to_zoned_datetime(jiff::tz::TimeZone::UTC);
     moment.ok().map(|moment| moment.timestamp().as_second())
 }
 

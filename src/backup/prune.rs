@@ -90,7 +90,7 @@ pub async fn verify_and_prune(request: Request<'_>, progress: Box<dyn Meter>) ->
     let federation = name.parse().map_err(|_| NotPruned::OtherTool(name.to_owned()))?;
     // Taken from the list above: a snapshot that is added in the meantime is not the one that gets verified.
     let plan = plans(files, RestorePoint::Latest).into_iter().next();
-    let newest = plan.as_ref().map(|plan| plan.full.key.clone()).unwrap_or_default();
+    let newest = plan.as_ref().map_or_default(|plan| plan.full.key.clone());
     let store = Store::open(request.url).map_err(Error::from)?;
     let (revision, method) = if let Some(plan) =
         plan.filter(|plan| !plan.files().all(|file| request.identities.fit(&file.recipients)))

@@ -16,7 +16,7 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
 /// Decodes bytes and detects their encoding; `name` is their origin, for errors.
 pub(crate) fn decode(name: &str, bytes: &[u8]) -> Result<String, Failure> {
     quorate_api::text::decode(bytes).map_err(|problem| {
-        let line = problem.line.map(|line| format!(":{line}")).unwrap_or_default();
+        let line = problem.line.map_or_default(|line| format!(":{line}"));
         Failure::message(Exit::Usage, format!("{name}{line}: {}", problem.message))
     })
 }

@@ -391,8 +391,8 @@ fn trust_ready(view: &View, desired: &Desired) -> Condition {
 fn missing(view: &View, arithmetic: String) -> String {
     let listed = view.members.iter().filter(|m| !m.liveness.alive()).map(|m| {
         let (state, reason) = liveness_words(m.liveness);
-        let site = m.site().map(|site| format!(" at {site}")).unwrap_or_default();
-        format!("member {}{site}: {state}{}", m.id, reason.map(|r| format!(" ({r})")).unwrap_or_default())
+        let site = m.site().map_or_default(|site| format!(" at {site}"));
+        format!("member {}{site}: {state}{}", m.id, reason.map_or_default(|r| format!(" ({r})")))
     });
     // Without quorum the member list cannot be read: the members that the sites report are listed instead.
     let reported = view.sites.iter().filter_map(|s| s.observation.as_deref()).flat_map(|o| {
@@ -471,7 +471,7 @@ fn members_updated(view: &View, desired: &Desired) -> Condition {
     let message = unknown.map_or_else(
         || "members run with the effective settings".to_owned(),
         |m| {
-            let site = m.site().map(|site| format!(" at site {site}")).unwrap_or_default();
+            let site = m.site().map_or_default(|site| format!(" at site {site}"));
             format!("the version and settings of member {}{site} are not known", m.id)
         },
     );

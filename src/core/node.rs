@@ -375,7 +375,7 @@ pub fn options(spec: &Spec, timing: Option<Timing>) -> EtcdOptions {
         heartbeat_ms,
         election_ms,
         quota_bytes: spec.etcd.as_ref().and_then(|e| e.quota_bytes).unwrap_or(default.quota_bytes),
-        flags: spec.etcd.as_ref().map(flags::of).unwrap_or_default(),
+        flags: spec.etcd.as_ref().map_or_default(flags::of),
         ..default
     }
 }

@@ -760,7 +760,7 @@ mod tests {
             assert!(Code::ALL.iter().any(|code| code.rule() == Some(rule)), "{rule} has no code");
         }
         for code in Code::ALL {
-            assert!(!code.remedy().is_empty());
+            assert_ne!(code.remedy(), "");
             assert_eq!(Code::find(&code.name().to_lowercase()), Some(*code));
         }
     }

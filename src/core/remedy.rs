@@ -237,7 +237,7 @@ fn overriding(rule: Rule, operation: String) -> Remedy {
 
 /// The remedies for the reason of a status.
 pub fn of_status(status: &Status) -> Vec<Remedy> {
-    status.reason.as_ref().map(|reason| of(reason, status)).unwrap_or_default()
+    status.reason.as_ref().map_or_default(|reason| of(reason, status))
 }
 
 /// The remedies for a reason, as alternatives: the first one that applies is meant. Never empty.
@@ -253,7 +253,7 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
     let remove = |field| Remedy::edit(Edit::Remove, field);
     let recover = || {
         let remedy = Remedy::command(RECOVER).only_if("the data of a majority are permanently lost");
-        Some(remedy).filter(|_| !case.majority_survives())
+        (!case.majority_survives()).then_some(remedy)
     };
     let site = reason.site.as_ref().map_or("SITE", |site| site.as_str());
     match reason.code {

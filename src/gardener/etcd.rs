@@ -304,7 +304,7 @@ impl Pass<'_> {
 
     /// The record of the federation of this name, if that has had members here.
     async fn record(&self) -> Result<Option<Record>, Stop> {
-        let name = self.etcd.name_any().parse().map(|name| names::record(&name)).unwrap_or_default();
+        let name = self.etcd.name_any().parse().map_or_default(|name| names::record(&name));
         let Some(secret) = self.api::<Secret>().get_opt(&name).await? else { return Ok(None) };
         let text = secret_files::text(&secret, RECORD_KEY).unwrap_or_default();
         let record: Record = durable::decode(Path::new(&name), RECORD, text.as_bytes())

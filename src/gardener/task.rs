@@ -62,7 +62,7 @@ fn waits(task: &DynamicObject) -> bool {
     let wait = &task.data["spec"]["waitForFinalSnapshot"];
     let timeout = wait["timeout"].as_str().and_then(|text| text.parse::<SignedDuration>().ok());
     let now = Timestamp::try_from(Clock::wall()).unwrap_or_default();
-    let waited = task.creation_timestamp().map(|created| now.duration_since(created.0)).unwrap_or_default();
+    let waited = task.creation_timestamp().map_or_default(|created| now.duration_since(created.0));
     wait["enabled"] == true && timeout.is_none_or(|timeout| timeout.is_zero() || waited < timeout)
 }
 

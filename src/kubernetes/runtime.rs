@@ -251,8 +251,8 @@ impl Runtime for KubernetesRuntime {
         false
     }
 
-    async fn follow(&self, _: &Slot, _: &PeerUrl) -> Result<(), Fault> {
-        Ok(())
+    fn follow(&self, _: &Slot, _: &PeerUrl) -> impl Future<Output = Result<(), Fault>> {
+        std::future::ready(Ok(()))
     }
 
     async fn supervise(&self, wanted: &Supervised) -> Result<(), Fault> {
@@ -314,10 +314,12 @@ impl Runtime for KubernetesRuntime {
         true
     }
 
-    async fn supplies_data(&self) -> Option<Revision> {
-        let declared = self.shared.objects().declared.clone()?;
-        let initial: serde_json::Value = serde_json::from_str(declared.initial.as_ref()?).ok()?;
-        initial["revision"].as_i64().map(Revision)
+    fn supplies_data(&self) -> impl Future<Output = Option<Revision>> {
+        let declared = self.shared.objects().declared.clone();
+        std::future::ready(declared.and_then(|declared| {
+            let initial: serde_json::Value = serde_json::from_str(declared.initial.as_ref()?).ok()?;
+            initial["revision"].as_i64().map(Revision)
+        }))
     }
 
     async fn replace_supervisor(&self, slot: &Slot) -> Result<bool, Fault> {

@@ -277,7 +277,7 @@ fn client_roots(pki: &SitePki) -> BTreeMap<String, String> {
 async fn remembered(maps: &Api<ConfigMap>, section: &Kubernetes) -> BTreeMap<String, String> {
     let ours = ListParams::default().labels(&format!("{}=client-roots", names::KIND));
     let name = client_roots_name(section);
-    let list = maps.list(&ours).await.map(|list| list.items).unwrap_or_default();
+    let list = maps.list(&ours).await.map_or_default(|list| list.items);
     let map = list.into_iter().find(|map| map.metadata.name.as_ref() == Some(&name));
     map.and_then(|map| map.data).unwrap_or_default()
 }

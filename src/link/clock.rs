@@ -55,7 +55,7 @@ pub fn seconds(time: SystemTime) -> u64 {
 /// A time in seconds since 1970, in RFC 3339.
 pub fn rfc3339(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
-    time.map(|time| time.to_string()).unwrap_or_default()
+    time.map_or_default(|time| time.to_string())
 }
 
 #[cfg(test)]

@@ -94,7 +94,7 @@ pub(crate) async fn serve(
 }
 
 async fn ask(State(counter): State<Arc<BackupProxy>>, uri: Uri) -> Response {
-    let path = uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+    let path = uri.path_and_query().map_or_default(ToString::to_string);
     let Some(Reply { status, body, .. }) = counter.ask(path).await else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the agent is not connected\n").into_response();
     };

@@ -55,7 +55,7 @@ impl LocalBackups {
     }
 
     fn sets(&self) -> Sets {
-        self.local.sets().map(|sets| Sets::clone(sets)).unwrap_or_default()
+        self.local.sets().map_or_default(|sets| Sets::clone(sets))
     }
 
     /// Reads the manifest if that has changed, lists the files if that is due, and reads those of a depth.

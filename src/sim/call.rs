@@ -112,9 +112,8 @@ impl World {
                     _ => (None, IncarnationId(0)),
                 };
                 let site = slot.and_then(|slot| self.site(&slot.site)).unwrap_or(s);
-                let name = slot
-                    .map(|slot| quorate_core::node::etcd_name(&self.key, slot, incarnation))
-                    .unwrap_or_default();
+                let name =
+                    slot.map_or_default(|slot| quorate_core::node::etcd_name(&self.key, slot, incarnation));
                 Request::Add { url: url.clone(), learner: true, name, site }
             }
             Call::Promote(member) => Request::Promote(*member),

@@ -192,8 +192,7 @@ impl World {
             .map_or_else(|| DEFAULT_VERSION.into(), |grant| grant.settings.version.clone());
         // With a downgrade enabled, etcd's check of a joiner's version fails whichever program that runs.
         let barred = self.clusters[cluster].downgrading && !self.clusters[cluster].nodes[at].started;
-        let options =
-            self.sites[s].volumes[v].grant.as_ref().map(|grant| grant.settings.clone()).unwrap_or_default();
+        let options = self.sites[s].volumes[v].grant.as_ref().map_or_default(|grant| grant.settings.clone());
         let unfit = barred || !self.clusters[cluster].suits(&version);
         let fatal = self.fatal_line(s, &options).or_else(|| unfit.then_some("incompatible version"));
         let volume = &mut self.sites[s].volumes[v];

@@ -109,7 +109,7 @@ impl Chain {
 
 /// The compaction state of the live etcd when it computed a hash.
 pub(crate) fn compacted(live: HashKv) -> Compaction {
-    u64::try_from(live.compact_revision).map(Compaction::at).unwrap_or_default()
+    u64::try_from(live.compact_revision).map_or_default(Compaction::at)
 }
 
 /// Compares the HashKV of a database with that of the live etcd. Returns the revision of both.

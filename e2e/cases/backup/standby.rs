@@ -49,7 +49,7 @@ impl Load {
             let (client, all, name) = (client.clone(), Arc::clone(&load.acknowledged), name.to_owned());
             load.tasks.spawn(async move {
                 let mut pace = tokio::time::interval(Duration::from_millis(40));
-                for number in 0_u64.. {
+                for number in 0..u64::MAX {
                     pace.tick().await;
                     let key = format!("load/{name}/{lane}/{number}");
                     if client.put(&key, "value").await.is_ok() {

@@ -71,7 +71,7 @@ impl Loot {
     fn take(federation: &TestFederation) -> Result<Self> {
         let (pki, folder) = (federation.site("east")?.pki()?, federation.folder().join("loot"));
         let uid = federation.watch.statuses().values().find_map(|status| status.uid);
-        let uid = uid.map(|uid| uid.to_string()).unwrap_or_default();
+        let uid = uid.map_or_default(|uid| uid.to_string());
         let leaves = [
             ("user", Leaf::User { name: "root".to_owned() }),
             ("etcd-client", Leaf::AgentEtcdClient),

@@ -115,7 +115,7 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                     bootstrapped.insert(name);
                     complete += 1;
                 } else if !status["uid"].is_null() && !bootstrapped.contains(&name) {
-                    let members = status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+                    let members = status["members"].as_array().map_or_default(Vec::as_slice);
                     let steps =
                         members.len() + members.iter().filter(|member| member["role"] == "voter").count();
                     let last = progress.entry(name).or_insert((steps, now));

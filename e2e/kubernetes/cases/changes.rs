@@ -50,7 +50,7 @@ fn site(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         }
         until("a voter at the other site", CHANGED, async || {
             let status = mesh::status(&both[1], "moving").await?;
-            let members = status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+            let members = status["members"].as_array().map_or_default(Vec::as_slice);
             let there = |m: &Value| m["site"] == both[1].name.as_str() && m["role"] == "voter";
             Ok(members.iter().any(there).then_some(()))
         })
@@ -118,7 +118,7 @@ fn image(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         let writes = Writes::start(&clusters, MAIN).await?;
         let runs = async |cluster: &Cluster| -> Result<String> {
             let pod = cluster.get(namespace(), "pod", &mesh::pod(cluster)).await?.unwrap_or_default();
-            let containers = pod["spec"]["containers"].as_array().map(Vec::as_slice).unwrap_or_default();
+            let containers = pod["spec"]["containers"].as_array().map_or_default(Vec::as_slice);
             let etcd = containers.iter().find(|container| container["name"] == "etcd");
             Ok(etcd.and_then(|etcd| etcd["image"].as_str()).unwrap_or_default().to_owned())
         };

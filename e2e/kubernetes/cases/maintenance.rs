@@ -52,7 +52,7 @@ fn resize(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         ensure!(own.until("more memory", has("1Gi")).await? == before, "a container was restarted");
         ensure!(writes.fewest() == 3, "only {} voters answered at some time", writes.fewest());
         // Below the request: no pod is given up for it.
-        let since = format!("--since-time={}", k8s_openapi::jiff::Timestamp::now());
+        let since = format!("--since-time={}", jiff::Timestamp::now());
         own.apply(&spec("32Mi")).await?;
         for cluster in &clusters {
             until("a refusal", CHANGED, async || {

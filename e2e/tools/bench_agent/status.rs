@@ -77,7 +77,7 @@ impl Shown {
         let clock = Clock::start();
         let shown = || {
             let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
-            let members = all.get(federation).map(|status| status.members.as_slice()).unwrap_or_default();
+            let members = all.get(federation).map_or_default(|status| status.members.as_slice());
             members.iter().any(|m| m.name == member && (m.state == "alive") == alive)
         };
         let mut changes = self.changes.subscribe();

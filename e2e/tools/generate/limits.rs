@@ -19,7 +19,7 @@ pub(crate) fn page() -> Result<String> {
         writeln!(text, "Checked by {}. Conditions: {}.\n", section.command, section.conditions)?;
         writeln!(text, "| figure | what it measures | limit | target |\n| --- | --- | --- | --- |")?;
         for limit in &section.limits {
-            let target = limit.target().map(|target| target.to_string()).unwrap_or_default();
+            let target = limit.target().map_or_default(|target| target.to_string());
             writeln!(text, "| `{}` | {} | {limit} | {target} |", limit.figure, limit.what)?;
         }
     }

@@ -64,7 +64,7 @@ fn cli() -> String {
     for sub in shown(&command) {
         let name = sub.get_bin_name().unwrap_or_default();
         let anchor = name.replace(' ', "-");
-        let about = sub.get_about().map(ToString::to_string).unwrap_or_default();
+        let about = sub.get_about().map_or_default(ToString::to_string);
         let _ = writeln!(text, "| [{name}](#{anchor}) | {} |", cell(&about));
     }
     for sub in shown(&command) {
@@ -81,7 +81,7 @@ fn shown(command: &Command) -> impl Iterator<Item = &Command> {
 fn command_section(command: &Command, text: &mut String) {
     let name = command.get_bin_name().unwrap_or_else(|| command.get_name());
     let about = command.get_long_about().or_else(|| command.get_about());
-    let about = about.map(ToString::to_string).unwrap_or_default();
+    let about = about.map_or_default(ToString::to_string);
     let _ = write!(text, "\n## {name}\n\n{}\n", about.replace('<', "\\<"));
     let arguments: Vec<&Arg> = command
         .get_arguments()
@@ -117,7 +117,7 @@ fn flag(arg: &Arg) -> String {
 
 /// The help of an argument with its choices, default and variable.
 fn meaning(arg: &Arg) -> String {
-    let help = arg.get_long_help().or_else(|| arg.get_help()).map(ToString::to_string).unwrap_or_default();
+    let help = arg.get_long_help().or_else(|| arg.get_help()).map_or_default(ToString::to_string);
     let choices: Vec<String> = arg
         .get_possible_values()
         .iter()
@@ -131,7 +131,7 @@ fn meaning(arg: &Arg) -> String {
     } else {
         format!(" (default `{}`)", default.join(","))
     };
-    let variable = arg.get_env().map(|name| format!(" (`{}`)", name.to_string_lossy())).unwrap_or_default();
+    let variable = arg.get_env().map_or_default(|name| format!(" (`{}`)", name.to_string_lossy()));
     format!("{help}{choices}{default}{variable}")
 }
 
@@ -156,7 +156,7 @@ fn reasons() -> String {
 
 /// The section of a reason in the reference.
 fn section(code: Code) -> String {
-    let rule = code.rule().map(|rule| format!(" Rule {rule}.")).unwrap_or_default();
+    let rule = code.rule().map_or_default(|rule| format!(" Rule {rule}."));
     let mut text = format!("## {}\n\n{}{rule}\n\n", code.name(), sentence(&explain::meaning(code)));
     let _ = writeln!(text, "* Message: `{}`", placeholders(code.template()));
     let _ = writeln!(text, "* Remedy: {}", placeholders(code.remedy()).replace('<', "\\<"));

@@ -107,7 +107,7 @@ mod tests {
         let within = |seconds| batches(vec![A, B, POD, "dist"], &records, Some(seconds));
         assert_eq!(within(CLUSTERS_S + 110), [[POD], [B]]);
         assert_eq!(within(100), [[B, A]]);
-        assert!(within(5).is_empty());
+        assert_eq!(within(5), [] as [Vec<&str>; 0]);
     }
 
     #[test]

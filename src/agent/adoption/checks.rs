@@ -214,7 +214,7 @@ fn versions(seen: &ExaminedEtcd) -> Vec<Check> {
             None => found.push(format!("member {id:x} runs {v}; only 3.5, 3.6 and 3.7 are supported")),
         }
     }
-    let good = all().next().map(|(_, v)| v.to_string()).unwrap_or_default();
+    let good = all().next().map_or_default(|(_, v)| v.to_string());
     all_of("versions", good, found, "upgrade the etcd first, all members to one version")
 }
 

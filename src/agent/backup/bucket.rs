@@ -125,8 +125,7 @@ impl<R: Runtime> Backups<R> {
     async fn answered<T>(&self, url: &str, bytes: u64, requests: Pin<Box<impl Future<Output = T>>>) -> T {
         let problem = |age_s| {
             let (stored, last) = (self.local_backups.copies().stored, self.local_backups.copies().last);
-            let has =
-                stored.map(|stored| format!(", and has revision {stored} of {last}")).unwrap_or_default();
+            let has = stored.map_or_default(|stored| format!(", and has revision {stored} of {last}"));
             Reason::new(Code::BackupNotCopied)
                 .site(&self.names.site)
                 .detail(format!("{url} has hung for {age_s} s{has}"))

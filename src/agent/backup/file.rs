@@ -81,8 +81,7 @@ impl<R: Runtime> Backups<R> {
         let kind = if after.is_none() { Kind::Full } else { Kind::Delta };
         let mut entry = Entry { segment: Some(segment), ..repository.blank(kind, round.epoch) };
         entry.etcd.cluster_id = found.header.cluster_id;
-        entry.etcd.version =
-            self.etcd.brief(slot).await.map(|status| status.version.to_string()).unwrap_or_default();
+        entry.etcd.version = self.etcd.brief(slot).await.map_or_default(|status| status.version.to_string());
         entry.writer = Writer { member, raft_term: term, ..entry.writer };
         // Of two full snapshots of one revision a restore takes the later one, whatever the clocks of their sites say.
         let twin = round.set().map(|set| set.head.file).filter(|file| file.last == revision(found.revision));

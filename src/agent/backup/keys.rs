@@ -26,7 +26,7 @@ impl<R: Runtime> Backups<R> {
             let encryption = job.borrow_and_update().assignment.spec.encryption.clone();
             let name = encryption.as_ref().and_then(|encryption| encryption.identity_secret.as_deref());
             let read = Box::pin(self.identities(name)).await;
-            let cause = read.as_ref().err().map(|fault| format!(" ({fault})")).unwrap_or_default();
+            let cause = read.as_ref().err().map_or_default(|fault| format!(" ({fault})"));
             *self.local_backups.0.identities.lock() = read.unwrap_or_default();
             let missing = self.unreadable().map(|(recipients, newest)| {
                 Box::new(MissingKey {

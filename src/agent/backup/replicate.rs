@@ -163,7 +163,7 @@ impl<R: Runtime> Backups<R> {
             .sets()
             .ok()
             .filter(|sets| !sets.newest().is_some_and(|set| assignment.withholds(set)));
-        sets.map(|sets| sets.offered().to_vec()).unwrap_or_default()
+        sets.map_or_default(|sets| sets.offered().to_vec())
     }
 
     pub(super) fn offer(&self, files: Vec<FileId>) -> Offer {

@@ -126,12 +126,7 @@ impl<R: Runtime> Backups<R> {
                 for found in
                     self.stored(&store, |uid| Some(uid) == assignment.uid || local(uid).is_some()).await?
                 {
-                    leftovers::label(
-                        &store,
-                        &found,
-                        local(found.uid).map(Earlier::reach).unwrap_or_default(),
-                    )
-                    .await?;
+                    leftovers::label(&store, &found, local(found.uid).map_or_default(Earlier::reach)).await?;
                 }
             }
             Ok::<(), Fault>(())

@@ -43,7 +43,7 @@ impl<T: Runtime, R: Records> Env for Adapters<'_, T, R> {
         let mut addresses = Vec::with_capacity(needs.len());
         addresses.extend(needs.iter().filter_map(address));
         let (backup_age_s, backups_listed_ms, backups_labelled) =
-            self.local_backups.map(LocalBackups::facts).unwrap_or_default();
+            self.local_backups.map_or_default(LocalBackups::facts);
         Facts {
             unix_s: Clock::unix_seconds(),
             reports: runtime.supervisors().reports(),

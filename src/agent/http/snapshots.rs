@@ -86,7 +86,7 @@ async fn stored(federation: &Handle, store: Option<StoreAccess>) -> Result<(), F
         let published = federation.published();
         let chain =
             published.view.as_deref().and_then(backup::newest).and_then(|copies| copies.chain.clone());
-        let uid = published.status.uid.map(|uid| uid.to_string()).unwrap_or_default();
+        let uid = published.status.uid.map_or_default(|uid| uid.to_string());
         // A store without conditional writes has a folder for each site.
         let folders: Vec<_> =
             published.status.sites.iter().map(|site| format!("{url}/{}", site.name)).collect();

@@ -140,8 +140,7 @@ pub(crate) async fn earlier(store: &Store, uid: Uid) -> Result<Option<Earlier>, 
     sets.compare(|id| listing.files.get(&id).copied());
     let best = sets.best().and_then(|set| Some((set.head.epoch, *set.usable().last()?)));
     let newest = best.or_else(|| sets.newest().map(|set| (set.head.epoch, *set.last())));
-    let (epoch, revision, saved_at) =
-        newest.map(|(epoch, file)| (epoch, file.last, file.made_s)).unwrap_or_default();
+    let (epoch, revision, saved_at) = newest.map_or_default(|(epoch, file)| (epoch, file.last, file.made_s));
     // A federation that was declared again has gone on, even if the label could not be removed.
     let deleted_at = listing.labels.iter().filter_map(|label| match label {
         Label::Deleted(reach, at) if *reach >= (epoch, revision) => Some(*at),

@@ -77,7 +77,7 @@ async fn session(mesh: &Arc<Mesh>, peer: &SiteName, channel: Channel) -> Result<
     request.set_timeout(super::CALL_TIMEOUT);
     let reply = client.hello(request).await?.into_inner();
     mesh.boots(peer, |boots| {
-        boots.answered(reply.envelope.map(|envelope| envelope.boot_id).unwrap_or_default());
+        boots.answered(reply.envelope.map_or_default(|envelope| envelope.boot_id));
     });
     mesh.contacts.connected(peer, &reply.version);
     mesh.greeted(peer, &reply.client_root);

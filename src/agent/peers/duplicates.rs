@@ -29,7 +29,7 @@ impl Mesh {
         from: IpAddr,
         envelope: Option<&Envelope>,
     ) -> Result<Boot, Refusal> {
-        let boot = Boot { id: envelope.map(|envelope| envelope.boot_id.clone()).unwrap_or_default(), from };
+        let boot = Boot { id: envelope.map_or_default(|envelope| envelope.boot_id.clone()), from };
         let admitted = self.boots(site, |boots| boots.admits(&boot, self.clock.now_ms()));
         admitted.then_some(boot).ok_or_else(|| Refusal { reason: REFUSAL, detail: from.to_string() })
     }

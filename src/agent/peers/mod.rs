@@ -315,9 +315,9 @@ impl Mesh {
     fn envelope(&self, key: Option<&FederationKey>, from: Sender) -> Envelope {
         Envelope {
             mesh: self.id.clone(),
-            namespace: key.map(|k| k.namespace.to_string()).unwrap_or_default(),
-            name: key.map(|k| k.name.to_string()).unwrap_or_default(),
-            federation_uid: from.uid.map(|uid| uid.to_string()).unwrap_or_default(),
+            namespace: key.map_or_default(|k| k.namespace.to_string()),
+            name: key.map_or_default(|k| k.name.to_string()),
+            federation_uid: from.uid.map_or_default(|uid| uid.to_string()),
             epoch: from.epoch.0,
             sender_site: self.site.to_string(),
             boot_id: self.boot.0.to_be_bytes().to_vec(),

@@ -50,7 +50,7 @@ impl Service {
     fn certified<T>(&self, request: &Request<T>) -> Result<(SiteName, IpAddr), Status> {
         let peer = request.extensions().get::<PeerIdentity>();
         let site = envelope::certified(&self.mesh, peer).map_err(|refusal| {
-            let source = peer.map(|peer| peer.source.to_string()).unwrap_or_default();
+            let source = peer.map_or_default(|peer| peer.source.to_string());
             self.refused(&source, &refusal)
         })?;
         if let Some(peer) = peer {

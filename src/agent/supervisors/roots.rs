@@ -66,7 +66,7 @@ impl Supervisors {
 
     fn resolved(&self, slot: &Slot, digests: &MemberRoots) -> MemberRoots {
         let path = self.slots.lock().get(slot).map(|state| state.index.clone());
-        path.as_deref().map(bundles::index).unwrap_or_default().resolve(digests)
+        path.as_deref().map_or_default(bundles::index).resolve(digests)
     }
 
     /// The certificates in its bundles, as they are.

@@ -71,7 +71,7 @@ impl FederatedEtcdStatus {
     /// The status for one generation of the object. Conditions whose status has not changed keep their time from
     /// `previous`; the others get `now` (RFC 3339).
     pub fn new(mut federation: Status, generation: Option<i64>, previous: Option<&Self>, now: &str) -> Self {
-        let old = previous.map(|previous| previous.federation.conditions.as_slice()).unwrap_or_default();
+        let old = previous.map_or_default(|previous| previous.federation.conditions.as_slice());
         for new in &mut federation.conditions {
             let same = old.iter().find(|old| (old.kind, old.status) == (new.kind, new.status));
             let since = same.and_then(|old| old.last_transition_time.as_deref()).unwrap_or(now);
@@ -81,7 +81,7 @@ impl FederatedEtcdStatus {
         let summary = Summary {
             clusters: sites.iter().map(|site| site.name.as_str()).collect::<Vec<_>>().join(","),
             voters: format!("{}/{}", arithmetic.alive, arithmetic.voters),
-            leader: members.iter().find(|m| m.leader).map(|m| m.name.clone()).unwrap_or_default(),
+            leader: members.iter().find(|m| m.leader).map_or_default(|m| m.name.clone()),
         };
         let last_heartbeat_time = previous.and_then(|previous| previous.last_heartbeat_time.clone());
         Self {

@@ -39,7 +39,7 @@ impl Location {
         let artefact = self.artefact(file, &(Arc::new(Silent) as Arc<dyn Meter>)).await?;
         let sidecar = work(move || artefact.sidecar()).await;
         let sidecar = sidecar.map_err(|source| Error::File { name: file.key.clone(), source })?;
-        Ok(sidecar.map(|sidecar| sidecar.times).unwrap_or_default())
+        Ok(sidecar.map_or_default(|sidecar| sidecar.times))
     }
 
     /// The state that a point means in the backup of a name.

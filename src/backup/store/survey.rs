@@ -2,10 +2,10 @@
 //! name, so one `lost+found` would hide every snapshot.
 
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use walkdir::WalkDir;
+use walkdir::os::unix::MetadataExt as _;
 
 use super::Object;
 

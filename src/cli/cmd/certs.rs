@@ -208,7 +208,7 @@ async fn rested(client: &Client, timeout: Duration) -> Result<Progress, Failure>
         let progress = client.roots().await?;
         let needed = progress.waits_for.iter().any(|reason| reason.code == Code::ApplicationsUnconfirmed);
         let Some(phase) = progress.phase.filter(|_| !needed) else { return Ok(progress) };
-        let waits = progress.waits_for.first().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let waits = progress.waits_for.first().map_or_default(|reason| format!(": {reason}"));
         if clock.elapsed() >= timeout {
             let message = format!("timed out after {} s in phase {phase:?}{waits}", timeout.as_secs());
             return Err(

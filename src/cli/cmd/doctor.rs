@@ -168,7 +168,7 @@ fn ago(ms: Option<u64>) -> String {
 }
 
 fn rtt(us: Option<u64>) -> String {
-    us.map(|us| format!("{}.{} ms", us / 1000, us % 1000 / 100)).unwrap_or_default()
+    us.map_or_default(|us| format!("{}.{} ms", us / 1000, us % 1000 / 100))
 }
 
 /// Which agent receives messages from which: rows receive, columns send.
@@ -218,9 +218,9 @@ fn agents(agent: &SiteReport) -> String {
             peer.name.clone(),
             peer.endpoint.clone(),
             peer.version.clone().unwrap_or_default(),
-            peer.protocol.map(|protocol| protocol.to_string()).unwrap_or_default(),
+            peer.protocol.map_or_default(|protocol| protocol.to_string()),
             skew.unwrap_or_default(),
-            peer.certificate_ends.map(days).unwrap_or_default(),
+            peer.certificate_ends.map_or_default(days),
         ]
     };
     let own = vec![
@@ -229,7 +229,7 @@ fn agents(agent: &SiteReport) -> String {
         agent.version.clone(),
         agent.protocol.to_string(),
         String::new(),
-        agent.certificates.iter().find(|c| c.what == "leaf").map(|c| days(c.ends)).unwrap_or_default(),
+        agent.certificates.iter().find(|c| c.what == "leaf").map_or_default(|c| days(c.ends)),
     ];
     let rows = std::iter::once(own).chain(agent.peers.iter().map(row)).collect();
     let headings = ["AGENT OF", "ENDPOINT", "QUORATE", "PROTOCOL", "CLOCK", "CERTIFICATE"];
@@ -313,7 +313,7 @@ fn federation(report: &FederationReport) -> String {
         let digest = if here { own.clone() } else { site.spec_digest.clone() };
         let versions: Vec<&str> =
             status.members.iter().filter(|m| m.site == site.name).map(|m| m.version.as_str()).collect();
-        vec![site.name.clone(), digest.as_deref().map(short).unwrap_or_default(), versions.join(", ")]
+        vec![site.name.clone(), digest.as_deref().map_or_default(short), versions.join(", ")]
     };
     text.push_str(&table(2, &["SITE", "HOLDS SPEC", "ETCD"], status.sites.iter().map(row).collect()));
     text

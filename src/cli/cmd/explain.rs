@@ -138,7 +138,7 @@ pub fn placeholders(template: &str) -> String {
 
 fn list() -> String {
     let row = |code: &Code| {
-        let rule = code.rule().map(|rule| rule.to_string()).unwrap_or_default();
+        let rule = code.rule().map_or_default(|rule| rule.to_string());
         vec![code.name().to_owned(), rule, meaning(*code)]
     };
     table(0, &["REASON", "RULE", "MEANING"], Code::ALL.iter().map(row).collect())

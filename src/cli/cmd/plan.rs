@@ -69,7 +69,7 @@ fn text(status: &Status) -> String {
         }
         text.push_str(&remedy(reason));
     }
-    text.push_str(&paste(status).map(|paste| paste.text()).unwrap_or_default());
+    text.push_str(&paste(status).map_or_default(|paste| paste.text()));
     text
 }
 

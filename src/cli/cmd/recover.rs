@@ -301,7 +301,7 @@ fn describe(loss: &Loss, name: &str) -> String {
         (RestoreMode::Survivors, _) => format!(
             "will be recovered from the most recent data of a surviving member{}. Only writes that reached none but the lost \
                  members are lost; there are none if this member was up to date.",
-            loss.seen.map(|seen| format!(": revision {seen} and everything after it in its log")).unwrap_or_default()
+            loss.seen.map_or_default(|seen| format!(": revision {seen} and everything after it in its log"))
         ),
         (RestoreMode::Snapshot, Some((revision, at))) => format!(
             "will be restored from the newest backup, revision {revision}, made {} ({} s ago). EVERYTHING WRITTEN AFTER THAT IS LOST: {}.",

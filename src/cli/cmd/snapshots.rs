@@ -97,7 +97,7 @@ pub(super) async fn run(args: Args) -> Outcome {
 
 pub(super) fn time(seconds: u64) -> String {
     let at = i64::try_from(seconds).ok().and_then(|at| Timestamp::from_second(at).ok());
-    at.map(|at| at.to_string()).unwrap_or_default()
+    at.map_or_default(|at| at.to_string())
 }
 
 /// The last report of a site, with its age in seconds if the site is unreachable.

@@ -293,7 +293,7 @@ fn overview(all: &[Status], wide: bool) -> String {
     }
     let row = |status: &&Status| {
         let quorate = found(status, ConditionType::Quorate).map_or(ConditionStatus::Unknown, |c| c.status);
-        let leader = status.members.iter().find(|m| m.leader).map(|m| m.name.clone()).unwrap_or_default();
+        let leader = status.members.iter().find(|m| m.leader).map_or_default(|m| m.name.clone());
         let mut row = vec![
             full_name(status),
             format!("{quorate:?}"),
@@ -436,15 +436,12 @@ fn backup(status: &Status) -> String {
         };
     };
     let age = status.backup.saved_at.map(|at| Clock::unix_seconds().saturating_sub(at));
-    let age = age.map(|seconds| format!(" ({seconds} s ago)")).unwrap_or_default();
-    let stored = status
-        .backup
-        .store_revision
-        .map(|stored| format!("; the store has revision {stored}"))
-        .unwrap_or_default();
+    let age = age.map_or_default(|seconds| format!(" ({seconds} s ago)"));
+    let stored =
+        status.backup.store_revision.map_or_default(|stored| format!("; the store has revision {stored}"));
     field("backup", &format!("up to revision {revision}{age}, at {}{stored}", status.backup.sites.join(", ")))
         + &unreachable
-        + &status.backup.moving.as_ref().map(|moving| field("store", &moving.to_string())).unwrap_or_default()
+        + &status.backup.moving.as_ref().map_or_default(|moving| field("store", &moving.to_string()))
 }
 
 /// The fault tolerance in full, or without quorum which sites may still have it.
@@ -523,9 +520,9 @@ fn planned(status: &Status) -> String {
     let alarms = status.alarms.iter().map(|alarm| field("alarm", &format!("{alarm}: etcd refuses writes")));
     let text = status.reason.as_ref().map(ToString::to_string);
     let work = status.due().iter().map(|work| {
-        let to = work.version.as_ref().map(|version| format!(" to etcd {version}")).unwrap_or_default();
+        let to = work.version.as_ref().map_or_default(|version| format!(" to etcd {version}"));
         let waits = work.waits_for.as_ref().filter(|waits| text.as_ref() != Some(waits));
-        let waits = waits.map(|waits| format!("; {waits}")).unwrap_or_default();
+        let waits = waits.map_or_default(|waits| format!("; {waits}"));
         field("planned", &format!("{}{to}: {} of {} voters done{waits}", work.kind, work.done, work.of))
     });
     alarms.chain(work).collect()

@@ -10,7 +10,7 @@ fn the_command_line_is_sound() {
 fn examples_are_right() {
     fn each(command: &Command, path: &str, found: &mut Vec<String>) {
         let path = format!("{path} {}", command.get_name());
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let help = command.get_after_help().map_or_default(ToString::to_string);
         let examples: Vec<&str> =
             help.lines().filter_map(|line| line.split_once("$ quorate ")).map(|(_, rest)| rest).collect();
         let group = command.get_subcommands().next().is_some();

@@ -81,7 +81,7 @@ pub(super) fn read(file: &str) -> Result<String, Failure> {
 pub(super) fn mistakes(file: &str, problems: &[quorate_api::Problem]) -> String {
     let mut text = String::new();
     for problem in problems {
-        let line = problem.line.map(|line| format!(":{line}")).unwrap_or_default();
+        let line = problem.line.map_or_default(|line| format!(":{line}"));
         let path = if problem.path.is_empty() { String::new() } else { format!("{}: ", problem.path) };
         let _ = writeln!(text, "{file}{line}: {path}{}", problem.message);
     }

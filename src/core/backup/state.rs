@@ -308,7 +308,7 @@ impl BackupState {
             missing_key: self.missing_key.clone(),
             nodes: (nodes < self.standbys.len()).then(|| u8::try_from(nodes + 1).unwrap_or(u8::MAX)),
             survey: self.survey.clone().map(Box::new),
-            ..best.map(summary).unwrap_or_default()
+            ..best.map_or_default(summary)
         };
         copies.with_problem(self.problem(rejected))
     }

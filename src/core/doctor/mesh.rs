@@ -29,11 +29,8 @@ pub(super) fn agents(agent: &SiteReport) -> Vec<Finding> {
             found.push(error("mesh", &place, &message, remedy));
         }
         if !fresh(peer.age_ms) {
-            let why = peer
-                .problem
-                .as_ref()
-                .map(|why| format!("; dialling {}: {why}", peer.endpoint))
-                .unwrap_or_default();
+            let why =
+                peer.problem.as_ref().map_or_default(|why| format!("; dialling {}: {why}", peer.endpoint));
             let message = format!("last message from {}: {}{why}", peer.name, ago(peer.age_ms));
             let remedy = "check that agent, its address in peers, and the mesh port in firewalls on the way";
             found.push(error("mesh", &place, &message, remedy));

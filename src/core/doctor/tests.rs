@@ -59,7 +59,7 @@ fn examined(change: impl FnOnce(&mut SiteReport, &mut Host)) -> Vec<Finding> {
 fn only(found: &[Finding]) -> String {
     assert_eq!(found.len(), 1, "{found:#?}");
     let Finding { severity, check, place, message, remedy } = &found[0];
-    assert!(!remedy.is_empty());
+    assert_ne!(remedy, "");
     format!("{severity:?} {check} {place}: {message}")
 }
 

@@ -225,11 +225,8 @@ impl Tracker {
         let others = self.highest.iter().filter(|(site, (uid, _))| **site != self.me && *uid == self.uid());
         others
             .map(|(site, (_, (epoch, seq)))| {
-                let members = self
-                    .sites
-                    .get(site)
-                    .map(|received| received.observation.members.as_slice())
-                    .unwrap_or_default();
+                let members =
+                    self.sites.get(site).map_or_default(|received| received.observation.members.as_slice());
                 let mark = |m: &LocalMember| {
                     let proven = self.marks.get(&m.incarnation)?.proven;
                     (proven != Mark::default()).then_some((m.incarnation, proven))
@@ -326,7 +323,7 @@ impl Tracker {
         if let Some((_, claim)) = &claim {
             self.note_arrears(claim);
         }
-        let members = list.as_ref().map(|list| self.members(list, claim.as_ref(), frame)).unwrap_or_default();
+        let members = list.as_ref().map_or_default(|list| self.members(list, claim.as_ref(), frame));
         self.note_learner(&members, now);
         self.freed.retain(|(_, at)| now.saturating_sub(*at) < FREED_MS);
         self.backing_off.retain(|(_, until)| *until > now);
@@ -347,9 +344,9 @@ impl Tracker {
             witness,
             history: self.leaders.history(now, frame.unix_s),
             slow: self.slow.held(placement::DISK_MS, now).copied().collect(),
-            term: claim.as_ref().map(|(_, c)| c.term).unwrap_or_default(),
-            commit: claim.as_ref().map(|(_, c)| c.commit).unwrap_or_default(),
-            checks: claim.as_ref().map(|(_, c)| c.checks.clone()).unwrap_or_default(),
+            term: claim.as_ref().map_or_default(|(_, c)| c.term),
+            commit: claim.as_ref().map_or_default(|(_, c)| c.commit),
+            checks: claim.as_ref().map_or_default(|(_, c)| c.checks.clone()),
             members,
             alarms: self.alarms(list.as_ref(), now),
             list,

@@ -76,9 +76,9 @@ mod tests {
         let reason = decide(&silent, &good).reason().cloned().unwrap();
         assert_eq!((reason.code, reason.member), (Code::UpdateWhileDegraded, Some(MemberId(3))));
         // A learner's URL is not changed.
-        assert!(
-            url_changes(&view("wish east west\nmember 2 west leader\nmember 3 east learner\n", &[]))
-                .is_empty()
+        assert_eq!(
+            url_changes(&view("wish east west\nmember 2 west leader\nmember 3 east learner\n", &[])),
+            []
         );
     }
 
@@ -86,6 +86,6 @@ mod tests {
     fn the_listed_url_is_no_change() {
         let mut view = view(THREE, &[]);
         view.members[1].moves_to = Some(view.members[1].peer_url.clone());
-        assert!(url_changes(&view).is_empty());
+        assert_eq!(url_changes(&view), []);
     }
 }

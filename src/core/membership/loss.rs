@@ -226,7 +226,7 @@ mod tests {
         assert_eq!((found.before.margin(), found.after.margin()), (1, 0));
         assert!(found.writable && !found.election);
         assert_eq!(found.lost, [MemberId(2)]);
-        assert!(found.silent.0.is_empty());
+        assert_eq!(found.silent.0, []);
         assert_eq!(found.silent.1.reason().map(|r| r.code), Some(Code::LostMemberUnconfirmed));
         assert!(found.second.iter().all(|second| !second.writable), "{:?}", found.second);
         assert_eq!(found.second.len(), 3, "any member, and the two sites that are left");

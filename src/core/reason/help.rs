@@ -636,7 +636,7 @@ mod tests {
         assert_eq!(pages, linked);
         for code in Code::ALL {
             assert!(!code.meanwhile().ends_with('.') && code.meanwhile().len() > 10, "{code:?}");
-            assert!(!code.diagnostic_commands().is_empty());
+            assert_ne!(code.diagnostic_commands(), []);
         }
     }
 }

@@ -28,8 +28,7 @@ pub(super) fn close_window(desired: &mut Desired) {
 
 fn words(view: &View, desired: &Desired) -> Vec<String> {
     let entry = |r: &Restart| {
-        let waits =
-            r.blocked_by.as_ref().map(|reason| format!(" {}", reason.code.name())).unwrap_or_default();
+        let waits = r.blocked_by.as_ref().map_or_default(|reason| format!(" {}", reason.code.name()));
         format!("{} {:?}{waits}", r.member, r.cause)
     };
     queue(view, desired).iter().map(entry).collect()

@@ -37,7 +37,7 @@ pub(crate) fn voted(record: &Record, ballot: &Ballot, me: &SiteName) -> Option<B
         Some(_) if !was_standby || ballot.skipped.is_empty() || ballot.spec.standby() == Some(me) => None,
         Some(Source::Snapshot { revision, .. }) => Some(*revision),
         Some(Source::Survivor(_) | Source::Empty) => {
-            Some(record.superseded.as_ref().map(|by| by.promotion.revision).unwrap_or_default())
+            Some(record.superseded.as_ref().map_or_default(|by| by.promotion.revision))
         }
         None => None,
     };

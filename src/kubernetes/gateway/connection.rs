@@ -92,9 +92,12 @@ mod tests {
     #[tokio::test]
     async fn a_hello_is_read_however_it_is_split() {
         for (record, segment) in [(None, usize::MAX), (None, 3), (Some(64), 100)] {
-            let mut config = rustls::ClientConfig::builder()
-                .with_root_certificates(rustls::RootCertStore::empty())
-                .with_no_client_auth();
+            let mut config =
+                rustls::ClientConfig::builder_with_provider(quorate_link::tls::crypto::provider())
+                    .with_safe_default_protocol_versions()
+                    .unwrap()
+                    .with_root_certificates(rustls::RootCertStore::empty())
+                    .with_no_client_auth();
             (config.max_fragment_size, config.alpn_protocols) = (record, vec![b"h2".to_vec()]);
             let mut tls =
                 rustls::ClientConnection::new(Arc::new(config), "Main.etcd.svc".try_into().unwrap()).unwrap();

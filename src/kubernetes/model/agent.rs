@@ -85,7 +85,7 @@ impl Agent {
     }
 
     pub(super) fn progress(&self) -> Progress {
-        self.running.lock().as_ref().map(|task| task.progress.borrow().clone()).unwrap_or_default()
+        self.running.lock().as_ref().map_or_default(|task| task.progress.borrow().clone())
     }
 
     /// Starts the task if there is none. One that has ended passes its spec on.

@@ -102,7 +102,7 @@ fn every_history_ends_as_desired() {
         println!("make histories N=1 SEED={seed}: {problem}");
     }
     println!("{}", json!({"histories": count, "violations": failures.len()}));
-    assert!(failures.is_empty());
+    assert_eq!(failures, []);
 }
 
 #[test]

@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(read(&seen), ["198.51.100.1:2383"]);
         let named = own(ExposureMode::External, "etcd.example.com");
         let seen = AddressSources { exposure: &named, ..seen };
-        assert!(read(&seen).is_empty());
+        assert_eq!(read(&seen), [""; 0]);
         assert_eq!(hosts(&seen), [("etcd.example.com".to_owned(), 2383)]);
     }
 }

@@ -224,7 +224,7 @@ impl StatusWriter {
         // The corrected object may have another writer, whose status this one must not replace.
         let version = object.resource_version().filter(|_| matches!(observed.request, Request::Rejected(_)));
         self.patch(&status, version).await?;
-        let before = previous.map(|previous| previous.federation.conditions).unwrap_or_default();
+        let before = previous.map_or_default(|previous| previous.federation.conditions);
         let (status, _) = written.insert((status, Clock::start()));
         events.publish(&object, events::changes(&before, &status.federation.conditions)).await;
         Ok(())

@@ -214,7 +214,7 @@ impl Pass<'_> {
     async fn check(&self, object: &EtcdUser, etcd: &Etcd, checked: &mut Checked) -> Result<(), Problem> {
         let user = object.user(&self.site.config.site);
         let (layout, desired) =
-            user.as_ref().map(|user| (user.layout, user.layout.secrets(&user.secret))).unwrap_or_default();
+            user.as_ref().map_or_default(|user| (user.layout, user.layout.secrets(&user.secret)));
         let secrets = Secrets::read(self.member_objects, self.federation, object, &desired).await?;
         let present = secrets.credentials(layout);
         let own = self.names(object).iter().any(|name| name.to_string() == present.username);

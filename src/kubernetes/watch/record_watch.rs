@@ -56,7 +56,7 @@ fn object_key(secret: &Secret) -> ObjectKey {
 }
 
 fn federation(secret: &Secret) -> Box<str> {
-    secret.labels().get(names::FEDERATION).map(String::as_str).unwrap_or_default().into()
+    secret.labels().get(names::FEDERATION).map_or_default(String::as_str).into()
 }
 
 fn uid(secret: &Secret) -> Option<Box<str>> {

@@ -253,7 +253,7 @@ impl PeerPort {
 
     /// Opens a connection, and completes the handshake.
     pub async fn connect(&self) -> Result<TlsStream<TcpStream>, Error> {
-        let way = self.way.as_ref().map(|way| way()).unwrap_or_default();
+        let way = self.way.as_ref().map_or_default(|way| way());
         let connect = way.connect(&self.address, self.permits.as_ref());
         Ok(dial::secure(&self.address, connect, self.name.clone(), self.tls.configs().http).await?)
     }

@@ -94,6 +94,6 @@ mod tests {
     #[test]
     fn linearizable_is_on_the_wire() {
         assert_eq!(MemberListRequest { linearizable: true }.encode_to_vec(), [0x08, 0x01]);
-        assert!(MemberListRequest { linearizable: false }.encode_to_vec().is_empty());
+        assert_eq!(MemberListRequest { linearizable: false }.encode_to_vec(), b"");
     }
 }

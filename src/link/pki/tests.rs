@@ -34,8 +34,7 @@ fn describe(path: &Path) -> String {
     let mut names: Vec<String> = found
         .subject_alternative_name()
         .unwrap()
-        .map(|names| names.value.general_names.iter().map(ToString::to_string).collect())
-        .unwrap_or_default();
+        .map_or_default(|names| names.value.general_names.iter().map(ToString::to_string).collect());
     names.sort();
     let usage = found.extended_key_usage().unwrap().unwrap().value;
     let days = (found.validity().not_after.timestamp() - found.validity().not_before.timestamp()) / 86_400;

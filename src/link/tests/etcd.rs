@@ -265,7 +265,7 @@ async fn one_member(minor: Minor) {
         (alarms.len(), alarms[0].member.0, alarms[0].kind),
         (1, status.header.member_id, AlarmKind::NoSpace)
     );
-    assert!(!client.status().await.unwrap().errors.is_empty());
+    assert_ne!(client.status().await.unwrap().errors, [""; 0]);
     client.member_add_learner(&peer_url()).await.unwrap();
 }
 

@@ -109,7 +109,7 @@ impl Files {
     }
 
     fn build(&self, texts: &[Vec<u8>]) -> Result<Configs, Error> {
-        let text = |number: usize| texts.get(number).map(Vec::as_slice).unwrap_or_default();
+        let text = |number: usize| texts.get(number).map_or_default(Vec::as_slice);
         let mut config = match self {
             Self::Own(roots, leaf) => own(roots, leaf, [0, 1, 2].map(text))?,
             Self::External(files) => files.config(texts, true)?,

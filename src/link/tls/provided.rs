@@ -169,7 +169,7 @@ mod tests {
         assert!(read() == Some(found), "the bundle has grown");
         fs::write(&files.client_roots, joined(&own, &given.client_roots)).unwrap();
         supersede(&files, &given.client_roots).unwrap();
-        assert!(former_roots(&files).is_empty());
+        assert_eq!(former_roots(&files), []);
         supersede(&files, "").unwrap();
         assert_eq!(digests(&fs::read_to_string(&files.client_roots).unwrap()), digests(&own));
         Provided::remove(&files).unwrap();

@@ -41,7 +41,7 @@ fn a_changed_leaf_is_taken_and_a_broken_one_is_not() {
     assert_eq!(store.problems().len(), 1);
     fs::write(&pair.cert, good).unwrap();
     assert!(!store.reload(), "nothing changed in the end");
-    assert!(store.problems().is_empty());
+    assert_eq!(store.problems(), [""; 0]);
     assert_eq!(store.generation(), 2);
 }
 
@@ -66,7 +66,7 @@ fn trust_follows_the_folder() {
     fs::remove_dir_all(path.parent().unwrap()).unwrap();
     assert!(store.reload());
     assert!(!store.trusts("west"), "a folder that is gone ends the trust");
-    assert!(store.problems().is_empty());
+    assert_eq!(store.problems(), [""; 0]);
 
     // A site whose very first root is broken is reported, the others work.
     fs::create_dir_all(path.parent().unwrap()).unwrap();

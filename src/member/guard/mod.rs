@@ -108,7 +108,7 @@ impl Findings {
             outside: outside.as_ref(),
             dir,
             grant: grant.as_ref(),
-            seen: seen.map(|seen| seen.mark).unwrap_or_default(),
+            seen: seen.map_or_default(|seen| seen.mark),
             fenced: *fenced,
         }
     }

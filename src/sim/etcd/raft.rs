@@ -124,7 +124,7 @@ impl Cluster {
 
     fn up_to_date(&self, candidate: At, voter: At) -> bool {
         let last = |at: At| {
-            let log = self.nodes.get(at).map(|n| n.log.as_slice()).unwrap_or_default();
+            let log = self.nodes.get(at).map_or_default(|n| n.log.as_slice());
             let term = log.last().and_then(|e| self.entries.get(*e as usize)).map_or(0, |e| e.term);
             (term, log.len())
         };

@@ -65,7 +65,7 @@ fn a_vote_that_is_not_durable_is_not_given() {
     (play.set("north").setup.unwritable, play.set("west").setup.unwritable) = (true, true);
     play.apply(&THREE, &over(&THREE));
     play.keeps(30, |p| p.bootstrap_limit() == 0);
-    assert!(!play.log(Some("west"), "counts RecordNotWritten").is_empty());
+    assert_ne!(play.log(Some("west"), "counts RecordNotWritten"), [""; 0]);
     (play.set("north").setup.unwritable, play.set("west").setup.unwritable) = (false, false);
     play.settle(3, 40);
 }

@@ -87,7 +87,7 @@ fn a_node_that_stays_cordoned_does_not_block_other_drains() {
 /// Waits for a turn under autoscalers; returns its site, and that of the other follower.
 fn in_a_turn() -> (Play, &'static str, &'static str) {
     let mut play = Play::three(&THREE);
-    assert!(admitted(&play).is_empty());
+    assert_eq!(admitted(&play), [""; 0]);
     play.0.sites.iter_mut().for_each(|site| site.setup.autoscaled = true);
     play.until(2 * TURN_S, |p| !admitted(p).is_empty());
     let spare = admitted(&play)[0];

@@ -64,7 +64,7 @@ fn a_single_voter_grows_to_sites_that_were_set_up_later_without_a_pause() {
     play.introduce(&["east"], &THREE);
     play.apply(&THREE, &over(&THREE));
     play.until(90, |p| p.status("east").arithmetic.alive == 3);
-    assert!(play.restarts().is_empty());
+    assert_eq!(play.restarts(), [""; 0]);
     play.settle(3, 120);
     assert_eq!(play.restarts(), ["100 1000 []"]);
 }

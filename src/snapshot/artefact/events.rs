@@ -72,7 +72,7 @@ pub(super) fn rows(reader: impl Read, row: Row<'_>) -> Result<(), Error> {
     // The seal follows the list.
     io::copy(&mut reader, &mut io::sink()).map_err(unwrapped)?;
     drop(reader);
-    let seal = Rc::into_inner(seal).map(RefCell::into_inner).unwrap_or_default();
+    let seal = Rc::into_inner(seal).map_or_default(RefCell::into_inner);
     seal.fits().map(drop).ok_or(Error::Checksum)
 }
 

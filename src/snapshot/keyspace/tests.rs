@@ -95,7 +95,7 @@ fn an_undo_writes_in_the_order_of_creation_and_leaves_leases_alone() {
                 .iter()
                 .find(|write| write.key == *key)
                 .map(|write| (write.expected, write.value.as_ref()));
-            assert!(written == due.then(|| (both[1].map_or(0, |key| key.mod_revision), old)));
+            assert_eq!(written, due.then(|| (both[1].map_or(0, |key| key.mod_revision), old)));
         }
     }
 }

@@ -213,7 +213,7 @@ impl Counter {
         listed: &Listed,
         revisions: &RangeInclusive<u64>,
     ) -> Result<(), Error> {
-        let times = file.sidecar()?.map(|sidecar| sidecar.times).unwrap_or_default();
+        let times = file.sidecar()?.map_or_default(|sidecar| sidecar.times);
         scan::of_file(file, listed.full, &mut |row| {
             let change = row.change().map_err(Error::Damaged)?;
             // A restore raises the revision by a row without a key.

@@ -131,7 +131,7 @@ impl Entry {
         out.extend([self.rows, self.crc].map(u32::to_le_bytes).as_flattened());
     }
 
-    fn parse(bytes: &[u8]) -> Self {
+    fn parse(bytes: &[u8; ENTRY]) -> Self {
         let mut at = Fields(bytes);
         Self {
             offset: at.u64(),

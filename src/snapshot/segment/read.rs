@@ -46,7 +46,7 @@ impl<S: Source> Segment<S> {
             return Err(Error::Damaged("its index is not where it should be"));
         }
         let index = skipped(&source, INDEX_MAGIC, footer.index, frames * ENTRY, footer.index_crc)?;
-        let index: Vec<_> = index.chunks_exact(ENTRY).map(Entry::parse).collect();
+        let index: Vec<_> = index.as_chunks().0.iter().map(Entry::parse).collect();
         // The frames must be contiguous, in the file and in the content.
         let (mut offset, mut begin) = (HEADER as u64, 0);
         for entry in &index {

@@ -61,12 +61,12 @@ mod tests {
     #[test]
     fn only_segments_are_listed_and_holes_are_seen() {
         let folder = tempfile::tempdir().unwrap();
-        assert!(list(&folder.path().join("none")).unwrap().is_empty());
+        assert_eq!(list(&folder.path().join("none")).unwrap(), []);
         let name = |seq: u64| format!("{seq:016x}-{:016x}.wal", seq * 10);
         for file in ["0.tmp", "x.wal", "0000000000000003-000000000000001e.wal.broken", "1-2.wal"] {
             fs::write(folder.path().join(file), "").unwrap();
         }
-        assert!(list(folder.path()).unwrap().is_empty());
+        assert_eq!(list(folder.path()).unwrap(), []);
         for seq in [11, 9, 10] {
             fs::write(folder.path().join(name(seq)), "").unwrap();
         }

@@ -104,7 +104,7 @@ impl Pair {
 
     fn conf_members(&self) -> Vec<(At, bool)> {
         let view = self.model.true_leader().or_else(|| self.model.nodes.iter().position(|n| n.running));
-        view.map(|at| self.model.nodes[at].conf().members.clone()).unwrap_or_default()
+        view.map_or_default(|at| self.model.nodes[at].conf().members.clone())
     }
 
     pub(crate) fn situation(&self) -> Situation {

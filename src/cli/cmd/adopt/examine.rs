@@ -41,7 +41,7 @@ pub(super) async fn examine(args: &Args, site: &SiteConfig, agent: &Client) -> R
     for endpoint in &named {
         match status_of(endpoint, &tls).await {
             Ok((client, status)) => {
-                others.extend(client.member_list(false).await.map(|list| list.members).unwrap_or_default());
+                others.extend(client.member_list(false).await.map_or_default(|list| list.members));
                 clients.entry(status.header.member_id).or_insert_with(|| (endpoint.clone(), client, status));
             }
             Err(error) => facts.silent.push((endpoint.clone(), error)),
@@ -134,7 +134,7 @@ async fn members(clients: &BTreeMap<u64, (String, EtcdClient, client::Status)>) 
         Ok(list) => list.members,
         Err(error) => {
             seen.stale = Some(error.to_string());
-            client.member_list(false).await.map(|list| list.members).unwrap_or_default()
+            client.member_list(false).await.map_or_default(|list| list.members)
         }
     };
     seen.alarms = client.alarms().await.unwrap_or_default();

@@ -146,7 +146,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         cluster: site.site.to_string(),
         cluster_id: facts.seen.as_ref().map(|seen| format!("{:x}", seen.cluster)),
         version: facts.seen.as_ref().and_then(quorate_agent::adoption::checks::minor),
-        members: facts.seen.as_ref().map(quorate_agent::adoption::checks::members).unwrap_or_default(),
+        members: facts.seen.as_ref().map_or_default(quorate_agent::adoption::checks::members),
         checks,
         plan,
         manifest,

@@ -62,7 +62,7 @@ fn settings(args: &Args, seen: &ExaminedEtcd) -> String {
     let asked =
         seen.members.iter().filter_map(|m| m.status.as_ref()).map(|s| s.db_quota).find(|quota| *quota > 0);
     let line = seen.members.iter().find_map(|m| m.command_line.as_ref());
-    let old = line.map(|line| settings::of(line).0).unwrap_or_default();
+    let old = line.map_or_default(|line| settings::of(line).0);
     let settings = EtcdSettings {
         quota_bytes: args
             .quota_bytes
@@ -147,7 +147,7 @@ fn next(report: &Report, clusters: &[SiteName], site: &SiteName, missing: usize)
         let _ = writeln!(text, "    {}", path.display());
     }
     if !others.is_empty() {
-        let file = report.written.last().map(|path| path.display().to_string()).unwrap_or_default();
+        let file = report.written.last().map_or_default(|path| path.display().to_string());
         let _ = writeln!(text, "\n  next: apply the same {file} in {}", others.join(", "));
     }
     let _ = writeln!(text, "  then: quorate status {}", report.federation);

@@ -95,11 +95,11 @@ impl Preview {
             _ => end,
         };
         let status = report.map(|report| &report.status);
-        let members = status.map(|status| status.members.as_slice()).unwrap_or_default();
+        let members = status.map_or_default(|status| status.members.as_slice());
         // The reason does not contain the refused operation, and an exception names exactly one.
         let paste = end.reason().and_then(|reason| paste_for(reason, members, None));
         let before = report.and_then(|report| report.effective.as_deref());
-        let old = before.and_then(|spec| spec.layout().ok()).map(|layout| layout.slots).unwrap_or_default();
+        let old = before.and_then(|spec| spec.layout().ok()).map_or_default(|layout| layout.slots);
         let missing = |from: &[Slot], other: &[Slot]| {
             from.iter().filter(|slot| !other.contains(slot)).cloned().collect::<Vec<_>>()
         };
@@ -231,7 +231,7 @@ impl Preview {
             }
             Decision::Done => {}
         }
-        text.push_str(&self.paste.as_ref().map(Paste::text).unwrap_or_default());
+        text.push_str(&self.paste.as_ref().map_or_default(Paste::text));
         text
     }
 
@@ -324,7 +324,7 @@ fn reason_json(reason: &Reason) -> Value {
 /// The change of the spec, as a unified difference with all lines: specs are short.
 fn diff(before: Option<&Spec>, after: &Spec) -> String {
     let yaml = |spec: &Spec| serde_saphyr::to_string(spec).unwrap_or_default();
-    let (old, new) = (before.map(yaml).unwrap_or_default(), yaml(after));
+    let (old, new) = (before.map_or_default(yaml), yaml(after));
     if old == new {
         return String::new();
     }

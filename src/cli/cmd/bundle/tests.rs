@@ -30,7 +30,7 @@ fn secrets(folder: &Path) -> Vec<Vec<u8>> {
         crate::cmd::doctor::host::find(folder, &|path| path.extension().is_some_and(|end| end == "key"));
     let all: Vec<_> =
         keys.iter().flat_map(|path| secrets_of(&std::fs::read_to_string(path).unwrap())).collect();
-    assert!(!all.is_empty());
+    assert_ne!(all, [] as [Vec<u8>; 0]);
     all
 }
 

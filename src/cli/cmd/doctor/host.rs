@@ -166,9 +166,8 @@ async fn probe(config: Option<&SiteConfig>, state_dir: &Path, report: &Federatio
     let members = view.members.iter().filter_map(|m| Some((m.site()?.to_string(), m.peer_url.to_string())));
     let others = view.sites.iter().filter(|site| site.name != view.me);
     let published = others.flat_map(|site| site.observation.iter().flat_map(|seen| &seen.endpoints));
-    let routes =
-        ObjectName::new(&status.name).map(|name| Routes::new(&name, &[], published)).unwrap_or_default();
-    let networks = config.map(|site| site.peer_cidrs.clone()).unwrap_or_default();
+    let routes = ObjectName::new(&status.name).map_or_default(|name| Routes::new(&name, &[], published));
+    let networks = config.map_or_default(|site| site.peer_cidrs.clone());
     let own = config.map_or_else(|| Ipv4Addr::UNSPECIFIED.into(), |site| site.address);
     let permitted: Permits = Arc::new(move |ip| permits(&networks, own, ip));
     let local = find(&folder, &|path| path.ends_with(options::FILE));
@@ -239,7 +238,7 @@ mod tests {
             errors.map(|finding| finding.check).collect::<Vec<_>>()
         };
         assert_eq!(errors(&machine).await, ["disk", "etcd"]);
-        assert_eq!(errors(&pod).await, [] as [&str; 0]);
+        assert_eq!(errors(&pod).await, [""; 0]);
     }
 
     #[tokio::test]

@@ -87,7 +87,7 @@ fn report(introductions: &[Introduction], dry_run: bool, form: Plain) -> Result<
                     (State::Dropped, false) => "no longer trusts",
                     (State::Dropped, true) => "would no longer trust",
                 };
-                let place = introduction.address.as_ref().map(|at| format!(", at {at}")).unwrap_or_default();
+                let place = introduction.address.as_ref().map_or_default(|at| format!(", at {at}"));
                 format!("{} {word} {}{place}\n", introduction.context, introduction.site)
             };
             introductions.iter().map(line).collect()

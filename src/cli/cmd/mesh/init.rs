@@ -291,7 +291,7 @@ mod tests {
             export: None,
             public_address: None,
         };
-        run(&args("east", "quorate.yaml")).unwrap();
+        assert_eq!(run(&args("east", "quorate.yaml")).unwrap(), ExitCode::SUCCESS);
         let text = fs::read_to_string(folder.path().join("quorate.yaml")).unwrap();
         let config = config::parse(&text).unwrap();
         assert_eq!(config.peer_domain, "east.quorate.test");
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(config::parse(&uncommented).unwrap().peers.len(), 1, "{uncommented}");
 
         assert_eq!(run(&args("east", "quorate.yaml")).unwrap_err().exit, Exit::Usage);
-        run(&args("east", "second.yaml")).unwrap();
+        assert_eq!(run(&args("east", "second.yaml")).unwrap(), ExitCode::SUCCESS);
         let other = run(&args("west", "third.yaml")).unwrap_err();
         assert_eq!(other.exit, Exit::Unsafe);
         assert!(other.to_string().contains("contains site \"east\""), "{other}");

@@ -174,7 +174,7 @@ async fn is_lost(site: &SiteConfig, pki: &SitePki, lost: &SiteName) -> Result<()
         .hint("give --replace at the sites that stay, with the name of the lost site"));
     }
     let answered = async || {
-        let peers = Client::new(site.socket()).site().await.map(|report| report.peers).unwrap_or_default();
+        let peers = Client::new(site.socket()).site().await.map_or_default(|report| report.peers);
         peers
             .iter()
             .any(|peer| peer.name == lost.as_str() && peer.age_ms.is_some_and(|age| age < REACHABLE_MS))

@@ -64,8 +64,7 @@ pub(super) async fn of_newest(client: &Client, status: &Status) -> Option<Needs>
 
 /// The offers of the reachable sites that could have the first member.
 fn offers(view: &View, spec: &Spec) -> Vec<(String, Offer)> {
-    let (wanted, slots) =
-        (node::options(spec, None), spec.layout().map(|layout| layout.slots).unwrap_or_default());
+    let (wanted, slots) = (node::options(spec, None), spec.layout().map_or_default(|layout| layout.slots));
     let hosts = |site: &&SiteObservation| {
         !spec.skipped().contains(&site.site) && slots.iter().any(|slot| slot.site == site.site)
     };

@@ -241,7 +241,7 @@ fn planned(status: &Status, own: &Spec, to: &SiteName) -> Result<Proposal, Failu
         ));
     }
     let change = Change::promoting(own, to, None)?;
-    let standby = change.spec.standby().map(ToString::to_string).unwrap_or_default();
+    let standby = change.spec.standby().map_or_default(ToString::to_string);
     let text = format!(
         "{name} moves to {to} while it serves, one member after the other, and then {standby} is the standby. Nothing is lost. \
          Meanwhile writes wait for the link between the sites. For a moment each site has half of the voters, and a failure \
@@ -260,7 +260,7 @@ fn old_etcd_is_gone(args: &Args, status: &Status, effective: &Spec) -> Result<()
     if let Some(found) = status.conditions.iter().find(|found| found.reason == Code::OldSiteWrites.name()) {
         return Err(Failure::message(Exit::Unsafe, found.message.clone()).hint(Code::OldSiteWrites.remedy()));
     }
-    let slots = effective.layout().map(|layout| layout.slots).unwrap_or_default();
+    let slots = effective.layout().map_or_default(|layout| layout.slots);
     slots.iter().find(|slot| !args.lost_sites.contains(&slot.site)).map_or(Ok(()), |slot| {
         let hint = "`quorate recover` continues with its data, which are newer; if it is gone too, name it with --lost-site";
         Err(refused(Exit::Unsafe, format!("{} has voters of {name}, and is not named as lost", slot.site), hint))
@@ -291,7 +291,7 @@ fn emergency(
         ),
         None => format!(
             "HOW MUCH IS LOST IS UNKNOWN: the newest backup at {to} was made {}, and no later changes are known to be there.",
-            loss.saved.map(|(_, at)| crate::cmd::snapshots::time(at)).unwrap_or_default()
+            loss.saved.map_or_default(|(_, at)| crate::cmd::snapshots::time(at))
         ),
     };
     let users = window.users_loss_seconds.map_or_else(
@@ -356,7 +356,7 @@ fn rejoin(report: &FederationReport, own: &Spec, to: &SiteName, epoch: Epoch) ->
 
 /// At a site of the old etcd: undoes the promotion with the data of the stopped members.
 fn back(args: &Args, status: &Status, own: &Spec, epoch: Epoch) -> Result<Proposal, Failure> {
-    let promoted = status.standby.as_ref().map(|standby| standby.site.clone()).unwrap_or_default();
+    let promoted = status.standby.as_ref().map_or_default(|standby| standby.site.clone());
     let is_named = args.lost_sites.iter().any(|site| site.as_str() == promoted);
     let Some(uid) = status.uid.filter(|_| is_named) else {
         let hint = format!(

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use quorate_backup::keyspace::live;
 use quorate_backup::remote::Silent;
 use quorate_snapshot::keyspace::Selection;
@@ -34,7 +34,7 @@ pub(super) struct Args {
     prefix: OsString,
     /// Compare with the state at this time
     #[arg(long, value_name = "TIME", value_parser = when::time, group = "other")]
-    to: Option<Zoned>,
+    to: Option<ZonedDateTime>,
     /// Compare with the state at this revision
     #[arg(long, value_name = "REVISION", group = "other")]
     to_revision: Option<u64>,

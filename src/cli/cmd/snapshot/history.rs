@@ -84,7 +84,7 @@ pub(super) async fn run(Args { source, key, values, output }: Args) -> Outcome {
             let read = work(move || {
                 let (mut rows, sidecar) = (Collector::new(selection)?, artefact.sidecar()?);
                 scan::of_file(&artefact, file.full, &mut |row| rows.add(row))?;
-                Ok((rows.finish()?, sidecar.map(|sidecar| sidecar.times).unwrap_or_default()))
+                Ok((rows.finish()?, sidecar.map_or_default(|sidecar| sidecar.times)))
             });
             let (versions, times) = read.await.map_err(|error| source.damaged(error))?;
             show(versions, &times)?;

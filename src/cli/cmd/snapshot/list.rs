@@ -32,7 +32,7 @@ pub(super) async fn run(args: Args) -> Outcome {
     if location.backups.is_empty() {
         location.backup(None).map_err(failed)?;
     }
-    let time = |seconds| Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default();
+    let time = |seconds| Timestamp::from_second(seconds).map_or_default(|time| time.to_string());
     let files =
         || location.backups.iter().flat_map(|(name, files)| files.iter().map(move |file| (name, file)));
     let value: Vec<_> = files()

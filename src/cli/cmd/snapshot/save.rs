@@ -62,7 +62,7 @@ pub(super) async fn run(args: Args) -> Outcome {
         let mut journal = Journal::read(&store, &identity.federation.to_string()).await.map_err(failed)?;
         let entry =
             full::to_store(&client, &store, &mut journal, &identity, &reported).await.map_err(failed)?;
-        let segment = entry.segment.as_ref().map(|s| (s.last_rev, s.size)).unwrap_or_default();
+        let segment = entry.segment.as_ref().map_or_default(|s| (s.last_rev, s.size));
         (json!(entry), format!("revision {} saved in {}: {}\n", segment.0, place, bytes(segment.1)))
     } else {
         let Saved { size, revision } = full::to_file(&client, path, &reported).await.map_err(failed)?;

@@ -47,7 +47,7 @@ pub(in crate::cmd) async fn build(
     source.when.in_the_past()?;
     let found = source.at(&source.when).find().await?;
     let (moment, (epoch, highest)) =
-        found.as_ref().map(|found| (Some(found.moment), found.highest)).unwrap_or_default();
+        found.as_ref().map_or_default(|found| (Some(found.moment), found.highest));
     // Each epoch of which this place has no backup has raised the revisions too.
     let floor = raise_for_epoch.map_or(0, |new| highest + new.saturating_sub(epoch + 1).min(BUMP) * 2 * BUMP);
     let seed = Seed { floor, ..seed };
@@ -55,7 +55,7 @@ pub(in crate::cmd) async fn build(
         .read(found, Arc::new(Silent), move |chain, until| export::seed(chain, &file, until, &seed))
         .await?;
     let revision = built.revision;
-    let guess = super::source::guessed(&built).map(|guess| format!("; {guess}")).unwrap_or_default();
+    let guess = super::source::guessed(&built).map_or_default(|guess| format!("; {guess}"));
     let state = moment.map_or_else(
         || format!("revision {revision}"),
         |moment| source.when.describe(Moment { revision, ..moment }),

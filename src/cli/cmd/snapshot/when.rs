@@ -1,7 +1,7 @@
 //! The flags that name an earlier state, and how such a state is printed.
 
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use quorate_api::moment::{parse, show};
 use quorate_link::clock::Clock;
 use quorate_snapshot::catalogue::RestorePoint;
@@ -17,14 +17,14 @@ pub(in crate::cmd) struct When {
     pub(in crate::cmd) revision: Option<u64>,
     /// The state at this time: 8:00, "yesterday 17:30", "10m ago", "2026-12-01 08:00 Europe/Berlin", 2026-12-01T08:00:00Z
     #[arg(long, value_name = "TIME", value_parser = time)]
-    pub(in crate::cmd) at: Option<Zoned>,
+    pub(in crate::cmd) at: Option<ZonedDateTime>,
     /// The epoch of that state; each restore begins one [default: the latest one that has it]
     #[arg(long, value_name = "NUMBER")]
     pub(in crate::cmd) epoch: Option<u64>,
 }
 
-pub(super) fn time(text: &str) -> Result<Zoned, String> {
-    let now = Timestamp::try_from(Clock::wall()).unwrap_or_default().to_zoned(TimeZone::system());
+pub(super) fn time(text: &str) -> Result<ZonedDateTime, String> {
+    let now = Timestamp::try_from(Clock::wall()).unwrap_or_default().to_zoned_datetime(TimeZone::system());
     parse(text, Some(&now))
 }
 
@@ -65,9 +65,7 @@ impl When {
             _ => format!("revision {}", self.revision.unwrap_or_default()),
         };
         let nearest = [("earlier", before), ("later", after)].map(|(side, moment)| {
-            moment
-                .map(|moment| format!("; the nearest {side} one is {}", self.describe(moment)))
-                .unwrap_or_default()
+            moment.map_or_default(|moment| format!("; the nearest {side} one is {}", self.describe(moment)))
         });
         format!("{place} holds no backup of the state at {wanted}{}", nearest.concat())
     }

@@ -211,7 +211,7 @@ impl Controller {
         let Some(i) = self.record.incarnations.iter().find(alive) else { return self.archive_lost() };
         let next = node::with(&self.record, i.id, |i| i.state = IncarnationState::Removed);
         let barred = Incarnation { state: IncarnationState::Removed, ..i.clone() };
-        let member = i.member.map(|member| format!("member {member}")).unwrap_or_default();
+        let member = i.member.map_or_default(|member| format!("member {member}"));
         let text = format!("{}: {member} of epoch {} never runs again; its data are kept", i.slot, i.epoch);
         self.write(Change::record(next).mark(&barred).event("Fenced", text));
     }
@@ -307,7 +307,7 @@ impl Controller {
         match self.vote(ballot) {
             Ok(next) => {
                 let Ballot { uid, epoch, seed, timing, .. } = ballot.as_ref();
-                let timing = timing.map(|timing| format!(", {timing}")).unwrap_or_default();
+                let timing = timing.map_or_default(|timing| format!(", {timing}"));
                 let text = format!("uid {uid}, epoch {epoch}, seed {seed}{timing}");
                 self.write(Change::record(next).event("BallotMinted", text));
             }

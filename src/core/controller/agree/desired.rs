@@ -218,7 +218,7 @@ impl Controller {
     pub fn desired(&self) -> Option<Desired> {
         let (effective, layout) = (self.record.effective.as_ref()?, self.layout()?);
         let own = self.local_spec.as_ref();
-        let lost_members = own.map(|own| own.lost_members.clone()).unwrap_or_default();
+        let lost_members = own.map_or_default(|own| own.lost_members.clone());
         let (leader, leader_cause) = self.due_move();
         Some(Desired {
             generation: effective.generation,
@@ -239,7 +239,7 @@ impl Controller {
                 .as_ref()
                 .map(|_| Schedule::of(effective.spec.backup.as_ref()).changes_s()),
             retimed: self.retimed(),
-            url_changes: self.view().map(address::url_changes).unwrap_or_default(),
+            url_changes: self.view().map_or_default(address::url_changes),
             leader,
             leader_cause,
             deadline_ms: self.deadline_ms(),

@@ -309,7 +309,7 @@ impl Controller {
             IntentKind::Void { .. } => "IntentVoided",
             IntentKind::ActivateSpec { .. } => "SpecActivated",
         };
-        let desired = self.desired().map(|w| w.slots.len()).unwrap_or_default();
+        let desired = self.desired().map_or_default(|w| w.slots.len());
         self.event(word, format!("{kind} ({operation}); before: {before}; {desired} voters are desired"));
     }
 

@@ -256,8 +256,7 @@ impl Controller {
         self.log_ends = self.started().filter_map(end).collect();
         let raised = self.raised(&self.log_ends, &ends);
         let seal = state.seal.filter(|_| state.saved).map(|(seal, _)| seal);
-        let last =
-            seal.map(|seal| format!("; the last backup has revision {}", seal.revision)).unwrap_or_default();
+        let last = seal.map_or_default(|seal| format!("; the last backup has revision {}", seal.revision));
         let hibernated = Some(Box::new(Hibernated { since_s: self.facts.unix_s, ends, seal }));
         let next = Record { hibernated, ..Record::clone(&self.record) };
         self.write(

@@ -229,13 +229,13 @@ impl Controller {
         let to = self.options_after(next, &i.slot, from)?;
         let (purpose, urgent) = match (next.cause, self.site_cause(&i.slot, Some(from))) {
             (Cause::Site, Some(SiteCause::Eviction { urgent })) => {
-                (Some(Purpose::Leave).filter(|_| !self.restarts.permits_eviction(&i.slot))?, urgent)
+                ((!self.restarts.permits_eviction(&i.slot)).then_some(Purpose::Leave)?, urgent)
             }
             (Cause::Defragmentation, _) => (Purpose::Defragment, next.urgent),
             // Any restart reads the roots.
             _ if to != *from => {
                 let options = Purpose::Options { from: Box::new(from.clone()), to: Box::new(to) };
-                (Some(options).filter(|_| self.served_is_stored())?, next.urgent)
+                (self.served_is_stored().then_some(options)?, next.urgent)
             }
             (Cause::Site, Some(SiteCause::Roots { urgent })) => (Purpose::Roots, urgent),
             (Cause::Site | Cause::Version | Cause::Options, _) => return None,
@@ -464,7 +464,7 @@ impl Controller {
         let pauses = self.desired().zip(view.member(request.member)).is_some_and(pauses);
         let margin = usize::from(!pauses);
         let granted = open.and_then(|()| self.restarts.tokens.grant_with(view, request, busy, margin, now));
-        let site = view.site_of(request.member).map(ToString::to_string).unwrap_or_default();
+        let site = view.site_of(request.member).map_or_default(ToString::to_string);
         if let Ok(TokenGrant { term, .. }) = granted {
             let inherited = self.restarts.tokens.relies_on_handover(now);
             self.note(Note::Granted(Granted { member: request.member, term, inherited }));

@@ -27,8 +27,8 @@ impl Controller {
     pub(crate) fn admission(&self) -> Option<Box<Admission>> {
         self.facts.issuers.get(&self.names.site)?;
         let members = || self.record.incarnations.iter().filter(|i| i.state.may_have_run());
-        let admitted = members()
-            .map(|i| self.held(&i.slot).map(|held| held.bundles.admitted.clone()).unwrap_or_default());
+        let admitted =
+            members().map(|i| self.held(&i.slot).map_or_default(|held| held.bundles.admitted.clone()));
         let common = admitted.reduce(|all, one| all.into_iter().filter(|root| one.contains(root)).collect());
         Some(Box::new(Admission {
             exposure: isolation::longest(members().filter_map(|i| self.exposure(i))),

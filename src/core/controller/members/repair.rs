@@ -63,7 +63,7 @@ impl Controller {
             let (report, _) = self.running_etcd(i)?;
             let start = (i.id, report.starts);
             let known = self.repairing.running.iter().find(|(known, _)| *known == start);
-            let mut progress = known.map(|(_, progress)| *progress).unwrap_or_default();
+            let mut progress = known.map_or_default(|(_, progress)| *progress);
             if report.health.as_ref().is_some_and(|health| health.silent) {
                 progress.fell_silent();
             }

@@ -226,8 +226,7 @@ impl Controller {
             offers: self
                 .layout()
                 .filter(|_| blocked_by.is_none() && self.record.superseded.is_none())
-                .map(offers)
-                .unwrap_or_default(),
+                .map_or_default(offers),
             links: self.links(),
             peers: self.peer_links(),
             reached: self.observer.links.reached(self.now),
@@ -271,7 +270,7 @@ impl Controller {
     fn left(&self) -> Option<Vec<Left>> {
         let restore = recovery::wanted(&self.record, &self.local_spec.as_ref()?.spec)?;
         let survivors = restore.mode == RestoreMode::Survivors;
-        let wanted = self.layout().map(|layout| layout.slots.as_slice()).unwrap_or_default();
+        let wanted = self.layout().map_or_default(|layout| layout.slots.as_slice());
         survivors.then(|| recovery::left(&self.record, wanted, &self.facts.reports)).flatten()
     }
 

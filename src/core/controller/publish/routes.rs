@@ -39,10 +39,8 @@ impl Controller {
         }
         let led = self.last.view.as_ref().filter(|view| view.leader.is_some());
         let fallbacks = led.map(|view| trust::fallbacks(view, &self.names.site));
-        let mut leaves = led
-            .zip(self.desired())
-            .map(|(view, desired)| self.about_to_leave(view, &desired))
-            .unwrap_or_default();
+        let mut leaves =
+            led.zip(self.desired()).map_or_default(|(view, desired)| self.about_to_leave(view, &desired));
         leaves.extend(led.into_iter().flat_map(|view| self.passed_by(view, &leaves)).collect::<Vec<_>>());
         let tiebreakers = self.tiebreakers();
         if tiebreakers.contains(&self.names.site) {
@@ -105,7 +103,7 @@ impl Controller {
     /// The addresses that other sites publish for their members. A site may publish only those of its own.
     fn remote_endpoints(&self) -> Vec<MemberEndpoint> {
         let reported =
-            |site: &SiteName| self.tracker.observation(site).map(|o| o.endpoints.clone()).unwrap_or_default();
+            |site: &SiteName| self.tracker.observation(site).map_or_default(|o| o.endpoints.clone());
         let others = self.others().into_iter();
         others
             .flat_map(|site| reported(&site).into_iter().filter(move |endpoint| endpoint.slot.site == site))

@@ -120,8 +120,8 @@ pub(super) fn hibernating(names: &Names, record: &Record, known: Option<(&View, 
     let code = if hibernated.is_some() { Code::Hibernated } else { Code::Hibernating };
     Status {
         hibernated,
-        backup: known.map(|(view, _)| backup::status(view)).unwrap_or_default(),
-        sites: known.map(|(view, _)| sites(view)).unwrap_or_default(),
+        backup: known.map_or_default(|(view, _)| backup::status(view)),
+        sites: known.map_or_default(|(view, _)| sites(view)),
         ..at_rest(names, record, code)
     }
 }
@@ -142,7 +142,7 @@ fn at_rest(names: &Names, record: &Record, code: Code) -> Status {
 
 /// A site whose members are stopped, because the standby was promoted without it.
 pub(super) fn superseded(names: &Names, record: &Record, view: Option<&View>, reason: &Reason) -> Status {
-    Status { sites: view.map(sites).unwrap_or_default(), ..stopped(names, record, reason) }
+    Status { sites: view.map_or_default(sites), ..stopped(names, record, reason) }
 }
 
 fn stopped(names: &Names, record: &Record, reason: &Reason) -> Status {
@@ -339,7 +339,7 @@ fn remembered(names: &Names, view: &View) -> Vec<MemberStatus> {
             reason,
             peer_url: m.peer_url.to_string(),
             db_size: m.status.as_ref().map_or(0, |s| s.db_size),
-            version: m.status.as_ref().map(|s| s.version.to_string()).unwrap_or_default(),
+            version: m.status.as_ref().map_or_default(|s| s.version.to_string()),
             restarts: restarts(m),
             ..MemberStatus::default()
         })
@@ -367,8 +367,8 @@ fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
     MemberStatus {
         name: name(names, m),
         id: m.id.to_string(),
-        site: m.site().map(ToString::to_string).unwrap_or_default(),
-        zone: m.slot.as_ref().map(|s| s.zone.to_string()).unwrap_or_default(),
+        site: m.site().map_or_default(ToString::to_string),
+        zone: m.slot.as_ref().map_or_default(|s| s.zone.to_string()),
         role: if m.learner { "learner" } else { "voter" }.to_owned(),
         state: state.to_owned(),
         reason: reason.map(str::to_owned),
@@ -383,7 +383,7 @@ fn member(names: &Names, view: &View, m: &MemberView) -> MemberStatus {
             .min(m.space.size),
         quota: m.options.as_ref().map_or(0, |options| options.quota_bytes),
         volume_free: m.space.volume.map(|volume| volume.free),
-        version: m.version.map(|v| v.to_string()).unwrap_or_default(),
+        version: m.version.map_or_default(|v| v.to_string()),
         leader: view.leader == Some(m.id),
         slow: view.slow.contains(&m.id),
         tiebreaker: m.tiebreaker,

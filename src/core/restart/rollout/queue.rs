@@ -135,7 +135,7 @@ impl Queue {
     fn scope<'a>(&self, entry: &'a Entry) -> Scope<'a> {
         let namespace = &entry.key.namespace;
         let trusts = |name: &String| name == "*" || name == namespace.as_str();
-        Some(namespace).filter(|_| !self.limits.trusted_namespaces.iter().any(trusts))
+        (!self.limits.trusted_namespaces.iter().any(trusts)).then_some(namespace)
     }
 
     /// The scopes that count for an etcd.

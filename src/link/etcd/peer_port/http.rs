@@ -30,7 +30,7 @@ pub(super) struct Response {
 
 /// A `GET`. With a `cluster_id` a member of another cluster refuses.
 pub(super) fn request(authority: &str, path: &str, cluster_id: Option<u64>, body: &str) -> String {
-    let cluster = cluster_id.map(|id| format!("{CLUSTER_ID}: {id:x}\r\n")).unwrap_or_default();
+    let cluster = cluster_id.map_or_default(|id| format!("{CLUSTER_ID}: {id:x}\r\n"));
     let padding =
         if path == LARGE_PATH { format!("x-padding: {}\r\n", "x".repeat(LARGE)) } else { String::new() };
     format!(

@@ -113,7 +113,7 @@ async fn ended(site: &Site, job: &str) -> Result<Polled<Value>, Failure> {
             !claim["metadata"]["annotations"]["volume.kubernetes.io/storage-provisioner"].is_null();
         if claim["status"]["phase"] == "Pending" && is_requested {
             let class = text(&claim["spec"]["storageClassName"]);
-            let why = pod_problems::of_json(pod).map(|why| format!("; {why}")).unwrap_or_default();
+            let why = pod_problems::of_json(pod).map_or_default(|why| format!("; {why}"));
             return Ok(Polled::Pending(format!(
                 "storage class {class} ({section}.storage.class) has made no volume{why}"
             )));

@@ -15,7 +15,7 @@ const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 /// One line for each problem, with its remedy. Rights matter only if this user `installs`.
 pub(super) async fn problems(site: &Site, installs: bool) -> Result<Vec<String>, Failure> {
     let classes = site.cluster.list_if_permitted("storage.k8s.io", "storageclasses").await?;
-    let mut found = classes.map(|classes| storage(&site.values, &classes)).unwrap_or_default();
+    let mut found = classes.map_or_default(|classes| storage(&site.values, &classes));
     if installs {
         found.extend(rights(site).await?);
         found.extend(pending(site));

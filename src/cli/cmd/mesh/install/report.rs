@@ -63,8 +63,7 @@ fn line(cluster: &Value) -> String {
         "chart" => ", gateway of the chart".to_owned(),
         name => format!(", Gateway {name}"),
     };
-    let endpoint =
-        cluster["endpoint"].as_str().map(|endpoint| format!(", at {endpoint}")).unwrap_or_default();
+    let endpoint = cluster["endpoint"].as_str().map_or_default(|endpoint| format!(", at {endpoint}"));
     format!("{}: zones {}{gateway}{endpoint}\n", text(&cluster["name"]), zones.join(" "))
 }
 

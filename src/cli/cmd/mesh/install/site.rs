@@ -200,7 +200,7 @@ impl Site {
         let address = self.values["mesh"]["exposure"]["address"]
             .as_str()
             .filter(|host| !host.is_empty() && self.has_gateway());
-        Ok(entrance.map(|entrance| entrance.at(address).endpoints()).unwrap_or_default())
+        Ok(entrance.map_or_default(|entrance| entrance.at(address).endpoints()))
     }
 
     /// Its line in the output.
