@@ -187,12 +187,8 @@ impl Client {
     }
 
     async fn fetch(&self, path: &str, post: bool) -> Result<Option<Bytes>, Failure> {
-        let Ok(answer) = tokio::time::timeout(self.deadline, self.exchange(path, post)).await else {
-            let message = format!("the agent at {self} gave no answer within {:?}", self.deadline);
-            let hint = "check the agent's log; it may be blocked by a disk";
-            return Err(Failure::message(Exit::Timeout, message).hint(hint));
-        };
-        let (code, body) = answer?;
+        let answer = tokio::time::timeout(self.deadline, self.exchange(path, post)).await;
+        let (code, body) = answer.map_err(|_| self.silent())??;
         match code {
             200 => Ok(Some(body)),
             // 400: no federation can have such a name.
@@ -240,6 +236,19 @@ impl Client {
                 Err(error) => error.into(),
             })),
         }
+    }
+
+    fn silent(&self) -> Failure {
+        let message = format!("the agent at {self} gave no answer within {:?}", self.deadline);
+        let hint = match self.pod() {
+            None => "check the agent's log; it may be blocked by a disk".to_owned(),
+            Some(pod) => format!(
+                "the request passes the API server and a kubelet: check that `kubectl --context {} get nodes` answers, \
+                 and then the agent's log",
+                pod.context()
+            ),
+        };
+        Failure::message(Exit::Timeout, message).hint(hint)
     }
 
     fn other_version(&self) -> Failure {
@@ -306,5 +315,14 @@ mod tests {
         let client = Client { deadline: Duration::from_millis(50), ..client };
         let (answer, _held) = tokio::join!(client.all(), listener.accept());
         assert_eq!(answer.unwrap_err().exit, Exit::Timeout);
+    }
+
+    #[test]
+    fn silence_in_a_cluster_may_be_that_of_its_api_server() {
+        let silent = Client::in_pod(Pod::new("east", "quorate-system")).silent().to_string();
+        assert!(
+            silent.contains("`kubectl --context east get nodes`") && !silent.contains("disk"),
+            "{silent}"
+        );
     }
 }
