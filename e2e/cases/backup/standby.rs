@@ -70,6 +70,13 @@ impl Load {
         sites.wait_for("further writes", || Ok((self.so_far().len() >= least).then_some(()))).await
     }
 
+    /// Waits until the standby claims to have one of the writes. A window that is longer than the load claims nothing.
+    async fn is_covered(&self, sites: &Sites, standby: &str) -> Result<()> {
+        let first_ms = sites.wait_for("a write", || Ok(self.so_far().first().map(|(_, ms)| *ms))).await?;
+        let synced_ms = |now: &Statuses| now.get(standby)?.standby.as_ref()?.synced_at_ms;
+        sites.until("a window after the first write", |now| synced_ms(now) > Some(first_ms)).await.map(drop)
+    }
+
     /// The acknowledged keys that an etcd lacks. None of them may be from before the printed time.
     async fn lost(&self, client: &EtcdClient, printed: &Value) -> Result<Vec<String>> {
         let synced_at: jiff::Timestamp =
@@ -234,6 +241,7 @@ fn cuts(minor: Minor) -> Result<Outcome> {
         for (round, (old, new)) in [("east", "west"), ("west", "east")].repeat(10).into_iter().enumerate() {
             is_ready(&sites, new).await?;
             let load = Load::start(&sites.client(old).await?, &round.to_string());
+            load.is_covered(&sites, new).await?;
             // The cuts fall on different moments between two beats.
             load.beyond(&sites, 500 + 37 * round).await?;
             let cut_ms = Clock::unix_millis();
