@@ -80,8 +80,14 @@ pub(crate) struct Member {
     pub(crate) runs: watch::Sender<bool>,
 }
 
-/// The number of the federation and the index of the member with this address.
+/// The address of the first pod. The others follow it.
+const FIRST_POD: u32 = Ipv4Addr::new(10, 100, 0, 1).to_bits();
+
+/// The number of the federation and the index of the member whose Service or pod has this address.
 pub(crate) fn at(address: Ipv4Addr) -> Option<(usize, usize)> {
+    if let Some(place) = address.to_bits().checked_sub(FIRST_POD).map(|place| place as usize) {
+        return Some((place / SITES.len(), place % SITES.len()));
+    }
     let [_, _, row, place] = address.octets().map(usize::from);
     let row = row.checked_sub(FIRST_ROW)?;
     Some(((row % SITE_STEP) * ROW + place.checked_sub(1)?, row / SITE_STEP))
@@ -351,5 +357,5 @@ impl Federation {
 /// The address of a member's pod. All sites share one flat network.
 pub(crate) fn pod_address(number: usize, index: usize) -> SocketAddr {
     let place = u32::try_from(number * SITES.len() + index).unwrap_or(0);
-    SocketAddr::new((Ipv4Addr::from_bits(Ipv4Addr::new(10, 100, 0, 1).to_bits() + place)).into(), 2380)
+    SocketAddr::new(Ipv4Addr::from_bits(FIRST_POD + place).into(), 2380)
 }
