@@ -129,3 +129,13 @@ fn a_hold_stops_the_change_but_no_drain() {
     });
     assert_eq!(shown, [None, Some(Reason::new(Code::RolloutHalted))]);
 }
+
+#[test]
+fn only_what_was_rejected_and_is_still_wanted_stays_rejected() {
+    let (served, wanted) = (three().1.options, flagged().1.options);
+    let change = |stage| Change { items: differences(&served, &wanted).into_iter().collect(), stage };
+    let rejected = change(Stage::Rejected);
+    assert_eq!(still_rejected(&rejected, &served, &wanted).as_ref(), Some(&rejected));
+    assert_eq!(still_rejected(&rejected, &served, &served), None);
+    assert_eq!(still_rejected(&change(Stage::Waiting), &served, &wanted), None);
+}
