@@ -191,7 +191,10 @@ pub fn problems(status: &Status) -> Vec<String> {
 pub const fn can_stall(code: Code) -> bool {
     needs_operator(code)
         || is_fault(code)
-        || matches!(code, Code::SpecDrift | Code::SpecMismatch | Code::RestoreRequested)
+        || matches!(
+            code,
+            Code::SpecDrift | Code::SpecMismatch | Code::WaitingForClusters | Code::RestoreRequested
+        )
 }
 
 /// Whether neither time nor the same spec at further sites ends a refusal.

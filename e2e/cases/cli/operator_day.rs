@@ -149,6 +149,7 @@ async fn bootstrap(sites: &Arc<Sites>) -> Result<()> {
     // One site alone waits for the others, and reports that.
     east.expect(0, &["apply", "-f", &main, "--yes", "--wait=false"]).await?;
     sites.reported(&["WaitingForClusters"]).await?;
+    contains(&east.expect(0, &["status", "--problems"]).await?.out, &["main", "WaitingForClusters"])?;
     let late = east.expect(5, &["apply", "-f", &main, "--yes", "--timeout", "3"]).await?;
     contains(&late.err, &["timed out after 3 s", "WaitingForClusters"])?;
     terminal(sites, "west").expect(0, &["apply", "-f", &main, "--yes", "--wait=false"]).await?;

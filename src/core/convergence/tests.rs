@@ -95,3 +95,12 @@ fn stopped_members_are_the_goal_only_if_the_spec_asks_for_that() {
     spec(&mut retired).clusters[0].name = "west".parse().unwrap();
     assert_eq!([&hibernated, &retired].map(verdicts), [[""; 2]; 2]);
 }
+
+#[test]
+fn a_site_that_lacks_the_spec_is_a_problem_before_and_after_the_bootstrap() {
+    let found = |code| problems(&Status { reason: Some(Reason::new(code)), ..Status::default() });
+    for code in [Code::WaitingForClusters, Code::SpecMismatch, Code::SpecDrift] {
+        assert_eq!(found(code), [code.name()]);
+    }
+    assert_eq!(found(Code::Paused), [""; 0]);
+}
