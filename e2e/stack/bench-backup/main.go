@@ -150,21 +150,12 @@ func main() {
 	}
 	// The sides alternate, so that other load on the machine affects both.
 	restore, compact, full := pair{name: "restore"}, pair{name: "compact"}, pair{name: "full"}
-	sent, diff, encrypted := []cost{}, pair{name: "diff"}, map[string][]cost{}
+	sent, diff := []cost{}, pair{name: "diff"}
 	same := true
 	for run := range *runs {
 		var difference struct{ Keys []any }
 		counted := 0
 		ours := func() {
-			withKey := func(name string, args ...string) {
-				used, _ := measured(*quorate, append([]string{"snapshot"}, args...)...)
-				encrypted[name] = append(encrypted[name], used)
-			}
-			withKey("restore", "restore", path("encrypted"), "--identity", path("key"), "--data-dir", path("a"), "--bump-revision", "0")
-			same = same && hash(path("a", "member", "snap", "db")).HashKV == live.hash
-			withKey("compact", "compact", path("encrypted"), "--identity", path("key"), path("a", "a.qseg"), "--keep-from", "latest")
-			withKey("full", "save", path("a"), "--recipient", recipient, "--endpoint", live.endpoint, "--data-dir", path("live"))
-			check(os.RemoveAll(path("a")), "remove")
 			used, output := measured(*quorate, "snapshot", "diff", path("ours"), "--prefix", prefix, "--revision", fmt.Sprint(live.middle), "-o", "json")
 			check(json.Unmarshal(output, &difference), "read the difference")
 			diff.ours = append(diff.ours, used)
@@ -225,6 +216,8 @@ func main() {
 		fmt.Fprintf(os.Stderr, "run %d full, sent by etcd: ours %.1f\n", run+1, sent[run])
 	}
 
+	encrypted := encryption(live, recipient, func(file string) { same = same && hash(file).HashKV == live.hash })
+
 	result := map[string]any{"peer": "etcdbrctl", "hash_ok": same, "runs": *runs, "disk_mb_s": disk(path("disk"))}
 	spread := 0.0
 	for _, pair := range []pair{restore, compact, full} {
@@ -233,7 +226,7 @@ func main() {
 		memory := func(c cost) float64 { return c.Memory }
 		ratio := func(of func(cost) float64) float64 { return round(median(pair.theirs, of) / median(pair.ours, of)) }
 		result[pair.name+"_x"], result[pair.name+"_cpu_x"] = ratio(wall), ratio(cpu)
-		result[pair.name+"_encrypted_x"] = round(median(encrypted[pair.name], wall) / median(pair.ours, wall))
+		result[pair.name+"_encrypted_x"] = round(encrypted[pair.name])
 		if pair.name == "full" {
 			result["full_memory_mib"] = round(median(pair.ours, memory))
 		} else {

@@ -31,8 +31,8 @@ struct Options {
     /// The program of etcd
     #[arg(long)]
     etcd: PathBuf,
-    /// How many writes take each way
-    #[arg(long, default_value_t = 10_000)]
+    /// How many writes take each way. With 10,000, the ratio of two 99th percentiles varies by a quarter between runs
+    #[arg(long, default_value_t = 100_000)]
     puts: usize,
     /// How many snapshots take each way
     #[arg(long, default_value_t = 5)]
@@ -68,6 +68,8 @@ async fn main() -> Result<()> {
     .await?;
 
     eprintln!("{} snapshots of {} MiB on each way", options.snapshots, options.mib);
+    // The large values reuse the pages of that history, so it does not make the snapshots larger.
+    leader.compact_fully(leader.barrier().await?).await?;
     for key in 0..options.mib {
         leader.put(&key.to_string(), vec![1; 1 << 20]).await?;
     }
