@@ -1812,7 +1812,7 @@ spec:
     - name: not-a-deletion-by-gardenlet
       expression: >-
         !(request.userInfo.username == "system:serviceaccount:garden:gardenlet" && request.resource.resource in ["secrets", "configmaps"]
-        && (request.operation == "DELETE" || (has(object.data) && has(oldObject.data) && object.data == oldObject.data)))
+        && (request.operation == "DELETE" || object.?data == oldObject.?data))
   variables:
     - name: wasReleased
       expression: >-

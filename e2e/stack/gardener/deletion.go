@@ -65,13 +65,16 @@ func (s *shoot) forcedDeletion(ctx context.Context) error {
 	if err := steps(ctx, events.Deploy, events.Wait, events.Destroy); err != nil {
 		return err
 	}
-	// gardenlet also patches a Secret that still exists after its deletion, or exists again.
-	held := metav1.ObjectMeta{
-		Namespace: s.namespace, Name: "held", Finalizers: []string{"quorate.test/waits"},
-		Labels: map[string]string{"app.kubernetes.io/managed-by": "quorate"},
-	}
-	if err := s.client.Create(ctx, &corev1.Secret{ObjectMeta: held, StringData: map[string]string{"key": "value"}}); err != nil {
-		return err
+	// gardenlet also patches a Secret that still exists after its deletion, or exists again. A record that the agent
+	// restores has no data at first.
+	for name, data := range map[string]map[string]string{"held": {"key": "value"}, "empty": nil} {
+		held := metav1.ObjectMeta{
+			Namespace: s.namespace, Name: name, Finalizers: []string{"quorate.test/waits"},
+			Labels: map[string]string{"app.kubernetes.io/managed-by": "quorate"},
+		}
+		if err := s.client.Create(ctx, &corev1.Secret{ObjectMeta: held, StringData: data}); err != nil {
+			return err
+		}
 	}
 	other := s.clean(ctx, "other")
 	return errors.Join(expect(other != nil && strings.Contains(other.Error(), "quorate keeps secrets"), "another account: %v", other),
