@@ -11,6 +11,7 @@ import (
 	constants "github.com/gardener/gardener/pkg/apis/core/v1beta1/constants"
 	"github.com/gardener/gardener/pkg/utils/kubernetes/health"
 	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/labels"
@@ -56,25 +57,30 @@ func (s *shoot) limitRange(ctx context.Context) error {
 	return steps(ctx, s.main.Destroy, s.end)
 }
 
-// controlled asks the autoscaler's own selection whether it would update the members.
-func (s *shoot) controlled(wanted bool) step {
-	return func(ctx context.Context) error {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		object := s.autoscaler()
-		rest, first := config.GetConfigWithContext("seed")
-		pods, second := s.pods(ctx, constants.ETCDRoleMain)
-		if err := errors.Join(first, second, s.client.Get(ctx, client.ObjectKeyFromObject(object), object)); err != nil {
-			return err
-		}
-		all := kubernetes.NewForConfigOrDie(rest)
-		caches := informers.NewSharedInformerFactory(all, 0)
-		fetcher := owners.NewControllerFetcher(rest, all, caches, time.Minute, time.Hour, 0, ctx.Done())
-		caches.Start(ctx.Done())
-		caches.WaitForCacheSync(ctx.Done())
-		found := selection.GetControllingVPAForPod(ctx, &pods[0], []*selection.VpaWithSelector{{Vpa: object, Selector: labels.Everything()}}, fetcher)
-		return expect((found != nil) == wanted, "the autoscaler of the members is %v", found)
+// leftToTheAgent asks the autoscaler's own selection whether it would update the members. It would do so only if its target
+// were their StatefulSet.
+func (s *shoot) leftToTheAgent(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	object := s.autoscaler()
+	rest, first := config.GetConfigWithContext("seed")
+	pods, second := s.pods(ctx, constants.ETCDRoleMain)
+	if err := errors.Join(first, second, s.client.Get(ctx, client.ObjectKeyFromObject(object), object)); err != nil {
+		return err
 	}
+	all := kubernetes.NewForConfigOrDie(rest)
+	caches := informers.NewSharedInformerFactory(all, 0)
+	fetcher := owners.NewControllerFetcher(rest, all, caches, time.Minute, time.Hour, 0, ctx.Done())
+	caches.Start(ctx.Done())
+	caches.WaitForCacheSync(ctx.Done())
+	controls := func(object *vpa.VerticalPodAutoscaler) bool {
+		candidates := []*selection.VpaWithSelector{{Vpa: object, Selector: labels.Everything()}}
+		return selection.GetControllingVPAForPod(ctx, &pods[0], candidates, fetcher) != nil
+	}
+	direct, set := object.DeepCopy(), pods[0].OwnerReferences[0]
+	direct.Spec.TargetRef = &autoscalingv1.CrossVersionObjectReference{APIVersion: set.APIVersion, Kind: set.Kind, Name: set.Name}
+	return errors.Join(expect(!controls(object), "the autoscaler of the %s updates the members", object.Spec.TargetRef.Kind),
+		expect(controls(direct), "the selection finds no autoscaler even for the %s", set.Kind))
 }
 
 // resize writes a recommendation as the recommender would, and waits until kubelet has given each member the memory
@@ -122,7 +128,7 @@ func (s *shoot) inPlace(target, expected string) step {
 }
 
 func (s *shoot) growInPlace(ctx context.Context) error {
-	return s.underLoad(ctx, s.controlled(false), s.inPlace("700M", "700M"))
+	return s.underLoad(ctx, s.leftToTheAgent, s.inPlace("700M", "700M"))
 }
 
 // restartAgents: the next agent changes each StatefulSet only for the next recommendation.
@@ -145,7 +151,7 @@ func (s *shoot) restartAgents(ctx context.Context) error {
 func (s *shoot) shrinkWithRestarts(ctx context.Context) error {
 	const spec = `{"spec": {"targetRef": {"apiVersion": "quorate.dev/v1alpha1", "kind": "FederatedEtcd"},
 		"resourcePolicy": {"containerPolicies": [{"containerName": "*", "minAllowed": {"memory": "300M"}}]}}}`
-	return s.underLoad(ctx, s.patch(s.autoscaler(), spec), s.controlled(true), func(ctx context.Context) error {
+	return s.underLoad(ctx, s.patch(s.autoscaler(), spec), s.leftToTheAgent, func(ctx context.Context) error {
 		leader, err := s.leaderURL(ctx)
 		if err != nil {
 			return err
