@@ -46,9 +46,13 @@ const COUNT_ONLY_FOR: &[(&str, &[&str])] = &[
     ("e2e/stack/bench-", &["measure"]),
     ("e2e/stack/gardener", &["gardener"]),
     ("e2e/stack/kubernetes", IN_CLUSTERS),
+    ("e2e/stack/test-dist.sh", &["dist"]),
     ("e2e/tools/", &["measure"]),
     ("e2e/verdict/results/", &[]),
 ];
+
+/// The measurements that run no case of `e2e/cases`, by the beginning of their names.
+const MEASURE_WITHOUT_CASES: &[&str] = &["measure::bench-", "measure::demo::"];
 
 /// Below `src` and `e2e`, the simulator and the mutants depend on these alone.
 const DECISIONS: &[&str] = &["src/core/", "src/sim/", "e2e/mutants/", "e2e/stack/"];
@@ -140,7 +144,8 @@ fn counts(path: &str, case: &str) -> bool {
         COUNT_ONLY_FOR.iter().any(|(prefix, groups)| path.starts_with(prefix) && !groups.contains(&group));
     let beyond_decisions =
         ["simulator", "mutants"].contains(&group) && below(&["src/", "e2e/"]) && !below(DECISIONS);
-    !of_other_groups && !beyond_decisions && !of_another_subject(path, case)
+    let not_run = below(&["e2e/cases/"]) && MEASURE_WITHOUT_CASES.iter().any(|name| case.starts_with(name));
+    !of_other_groups && !beyond_decisions && !not_run && !of_another_subject(path, case)
 }
 
 fn of_another_subject(path: &str, case: &str) -> bool {
@@ -201,8 +206,10 @@ mod tests {
 
     #[test]
     fn a_subject_counts_for_its_own_cases() {
-        assert_eq!(due_after("e2e/cases/membership/replace.rs"), [SWAP, STALL, UNIT_TESTS]);
-        assert_eq!(due_after("e2e/cases/support/lab.rs"), [SWAP, BUCKET, STALL, UNIT_TESTS]);
+        assert_eq!(due_after("e2e/cases/membership/replace.rs"), [SWAP, UNIT_TESTS]);
+        assert_eq!(due_after("e2e/cases/support/lab.rs"), [SWAP, BUCKET, UNIT_TESTS]);
+        assert!(counts("e2e/cases/support/lab.rs", "measure::day2::load"));
+        assert!(counts("e2e/cases/membership/replace.rs", "measure::operations::load"));
         assert_eq!(due_after("e2e/kubernetes/cases/losses.rs"), [LOSS, UNIT_TESTS]);
         assert_eq!(due_after("e2e/kubernetes/cases/losses/more.rs"), [LOSS, UNIT_TESTS]);
         assert_eq!(due_after("e2e/kubernetes/cases/mod.rs"), [LOSS, INSTALL, UNIT_TESTS]);
@@ -213,6 +220,17 @@ mod tests {
         assert_eq!(due_after("docs/operate/move.md"), [INSTALL, "charts", UNIT_TESTS]);
         assert_eq!(due_after("docs/operate/network.md"), ["charts", UNIT_TESTS]);
         assert_eq!(due_after("CHANGELOG.md"), ["charts", UNIT_TESTS]);
+    }
+
+    #[test]
+    fn a_page_that_the_test_of_the_packages_runs_counts_for_no_other_case() {
+        let mut before = Code::default();
+        before.add("e2e/stack/test-dist.sh", br#"sed -n 1p "$root/README.md""#);
+        let mut after = before.clone();
+        after.add("README.md", b"another figure");
+        let all = ALL.into_iter().chain(["dist"]);
+        let due: Vec<_> = all.filter(|case| before.key(case) != after.key(case)).collect();
+        assert_eq!(due, ["charts", UNIT_TESTS, "dist"]);
     }
 
     #[test]
