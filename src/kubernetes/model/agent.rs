@@ -215,7 +215,11 @@ impl Local for Keys {
                     Reply::Addresses(vec![IpAddr::from([10, 3, 0, last])])
                 }
                 Work::Survey { .. } => Reply::Pending(None),
-                Work::Probe { .. } | Work::Release { .. } => Reply::Done,
+                Work::Probe { .. } => Reply::Done,
+                Work::Release { .. } => {
+                    self.server.with(|state| state.releases_ms.push(state.store.clock.now_ms()));
+                    Reply::Done
+                }
             })
         }
         .boxed()

@@ -29,6 +29,30 @@ impl World {
     fn unreached(&self) -> Option<String> {
         unreached(&self.get(&federated_etcd()).unwrap()).map(str::to_owned)
     }
+
+    /// The seconds at which connections of other sites are closed in the next ten minutes, in which only the members of
+    /// these sites are not ready.
+    async fn releases_with(&mut self, unready: &'static [&'static str]) -> Vec<u64> {
+        let start_ms = self.now_ms();
+        self.federation.send_modify(|now| now.unready = unready);
+        self.pass(600_000).await.unwrap();
+        let all = self.server.with(|state| state.releases_ms.clone());
+        all.iter().filter_map(|at_ms| Some(at_ms.checked_sub(start_ms)? / 1_000)).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn applications_return_to_their_member_although_their_proxy_learns_of_it_late() {
+    let mut world = settled(json!({})).await;
+    assert_eq!(world.releases_with(&["west"]).await, [0; 0]);
+    assert_eq!(world.releases_with(&[]).await, [5, 15, 45, 135]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn applications_that_need_the_fallback_lose_their_connections_only_once() {
+    let mut world = settled(json!({})).await;
+    assert_eq!(world.releases_with(&["west", "north"]).await, [0; 0]);
+    assert_eq!(world.releases_with(&["north"]).await, [5]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -35,6 +35,8 @@ pub(super) struct Federation {
     pub(super) predecessors: u32,
     /// How often the remote members have got other addresses.
     pub(super) moves: u64,
+    /// The other sites whose members serve no application.
+    pub(super) unready: &'static [&'static str],
     /// Each lookup of a host name has another answer.
     pub(super) rotating: bool,
     /// The provided certificate that the members have.
@@ -121,7 +123,12 @@ impl Controller {
     fn route(&self, now: &Federation) {
         let (local, remote) = now.slots();
         let gateway = self.reconciler.context.site.exposure.gateway.is_some();
-        let endpoints = remote.iter().map(|slot| specs::endpoint(slot, now.moves + 1, gateway)).collect();
+        let endpoint = |slot: &Slot| {
+            let mut endpoint = specs::endpoint(slot, now.moves + 1, gateway);
+            endpoint.clients.retain(|_| !now.unready.contains(&slot.site.as_str()));
+            endpoint
+        };
+        let endpoints = remote.iter().map(endpoint).collect();
         let leaves: Vec<Slot> =
             now.members.iter().filter(|slot| !now.ended && !local.contains(slot)).cloned().collect();
         let slots = BTreeSet::from_iter([&local[..], &remote, &leaves].concat());

@@ -81,6 +81,8 @@ pub(super) struct State {
     pub(super) requests: Vec<String>,
     /// The number of its lookups, probes and issued certificates.
     pub(super) calls: usize,
+    /// When it has closed the connections of other sites.
+    pub(super) releases_ms: Vec<u64>,
     /// The time of the last reconcile, and how many there have been at that time.
     pub(super) reconciles: (u64, u32),
     pub(super) spins: bool,
@@ -222,6 +224,7 @@ impl Server {
             failing: 0,
             requests: Vec::new(),
             calls: 0,
+            releases_ms: Vec::new(),
             reconciles: (0, 0),
             spins: false,
         };

@@ -112,10 +112,11 @@ pub(crate) enum Work {
         provided: Option<Arc<Provided>>,
         files: Vec<(Slot, u64)>,
     },
-    /// Closes the connections of other sites to a local member, because this remote one serves again.
+    /// Closes the connections of other sites to a local member, because this condition has held for so long.
     Release {
         local: Slot,
-        remote: Slot,
+        condition: Timer,
+        after_ms: u64,
     },
 }
 
@@ -223,6 +224,8 @@ pub(crate) enum Timer {
     Unused(Id),
     /// This remote member serves applications.
     Serves(Slot),
+    /// Every other site with applications has a member that serves them.
+    AllServe,
     /// The pod of this slot has no room with the resources that an autoscaler has recommended.
     NoRoom(Slot),
     /// The node with the volume of this slot does not exist.

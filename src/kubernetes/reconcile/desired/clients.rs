@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kube::ResourceExt as _;
 use quorate_api::crd::ClientTlsStatus;
 use quorate_core::federation::observed::MemberEndpoint;
-use quorate_core::id::Slot;
+use quorate_core::id::{SiteName, Slot};
 
 use super::{Certificate, Common, peers};
 use crate::names;
@@ -22,6 +22,9 @@ use crate::watch::objects::Role;
 /// When a remote member serves again, the fallback connections from its site are closed after this delay: kube-proxy
 /// there has to know the member first.
 const FAILBACK_MS: u64 = 5_000;
+/// If kube-proxy takes longer, applications connect to a fallback again. So connections are also closed after these
+/// delays, unless some site still needs its fallback: each close can fail a request.
+const FAILBACK_AGAIN_MS: [u64; 3] = [15_000, 45_000, 135_000];
 
 /// `files` are the digests of those of the running members.
 pub(super) fn plan(plan: &mut Plan<'_>, common: &Common<'_>, files: Vec<(Slot, u64)>) {
@@ -38,12 +41,28 @@ pub(super) fn plan(plan: &mut Plan<'_>, common: &Common<'_>, files: Vec<(Slot, u
     if let Some(certificate) = secret(plan, common) {
         fall_back(plan, certificate, &common.slots);
     }
-    for remote in serving(requested) {
-        if plan.has_lasted(Timer::Serves(remote.slot.clone()), FAILBACK_MS) {
+    fail_back(plan);
+}
+
+/// Sends the applications of other sites back to their own members.
+fn fail_back(plan: &mut Plan<'_>) {
+    let Inputs { config, requested, .. } = plan.inputs;
+    let mut occasions: Vec<_> =
+        serving(requested).map(|remote| (Timer::Serves(remote.slot.clone()), FAILBACK_MS)).collect();
+    let needs_no_fallback = |site: &SiteName| {
+        *site == config.site
+            || requested.others.tiebreakers.contains(site)
+            || fallbacks(requested).any(|remote| remote.slot.site == *site)
+    };
+    if !occasions.is_empty() && requested.sites.iter().all(needs_no_fallback) {
+        occasions.extend(FAILBACK_AGAIN_MS.map(|after_ms| (Timer::AllServe, after_ms)));
+    }
+    for (condition, after_ms) in occasions {
+        if plan.has_lasted(condition.clone(), after_ms) {
             for (local, _) in
                 requested.members.iter().filter(|(_, member)| matches!(member, Member::Runs { .. }))
             {
-                let release = Work::Release { local: local.clone(), remote: remote.slot.clone() };
+                let release = Work::Release { local: local.clone(), condition: condition.clone(), after_ms };
                 plan.call(&Subject::Failback, Call::Local(release));
             }
         }
@@ -247,7 +266,6 @@ fn report_tls(
 #[cfg(test)]
 mod tests {
     use quorate_core::federation::layout::default_zone;
-    use quorate_core::id::SiteName;
 
     use super::*;
 
