@@ -174,8 +174,10 @@ impl Case {
         println!("{OUTCOME}{outcome}");
         match result.and_then(|_| within_limits(&outcome)) {
             Err(error) if self.is_overloaded(&error) => {
-                Err(error
-                    .context(format!("{NOT_SHOWN}, which has fewer than {} processors", self.processors)))
+                let reason = format!("{NOT_SHOWN}, which has fewer than {} processors", self.processors);
+                // The events of nextest, from which results are kept, have the output of a case without its error.
+                println!("{reason}");
+                Err(error.context(reason))
             }
             result => result,
         }
