@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_page_that_the_test_of_the_packages_runs_counts_for_no_other_case() {
         let mut before = Code::default();
-        before.add("e2e/stack/test-dist.sh", br#"sed -n 1p "$root/README.md""#);
+        before.add("e2e/stack/test-dist.sh", br#"sed -n 1p "README.md""#);
         let mut after = before.clone();
         after.add("README.md", b"another figure");
         let all = ALL.into_iter().chain(["dist"]);

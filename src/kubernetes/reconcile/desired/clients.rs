@@ -24,7 +24,7 @@ use crate::watch::objects::Role;
 const FAILBACK_MS: u64 = 5_000;
 /// If kube-proxy takes longer, applications connect to a fallback again. So connections are also closed after these
 /// delays, unless some site still needs its fallback: each close can fail a request.
-const FAILBACK_AGAIN_MS: [u64; 3] = [15_000, 45_000, 135_000];
+const FAILBACK_REPEAT_MS: [u64; 3] = [15_000, 45_000, 135_000];
 
 /// `files` are the digests of those of the running members.
 pub(super) fn plan(plan: &mut Plan<'_>, common: &Common<'_>, files: Vec<(Slot, u64)>) {
@@ -55,7 +55,7 @@ fn fail_back(plan: &mut Plan<'_>) {
             || fallbacks(requested).any(|remote| remote.slot.site == *site)
     };
     if !occasions.is_empty() && requested.sites.iter().all(needs_no_fallback) {
-        occasions.extend(FAILBACK_AGAIN_MS.map(|after_ms| (Timer::AllServe, after_ms)));
+        occasions.extend(FAILBACK_REPEAT_MS.map(|after_ms| (Timer::AllServe, after_ms)));
     }
     for (condition, after_ms) in occasions {
         if plan.has_lasted(condition.clone(), after_ms) {
