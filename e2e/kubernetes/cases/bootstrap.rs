@@ -1,6 +1,8 @@
 //! Bootstrap: the charts are installed once in each cluster, and the same manifest is applied everywhere: one etcd.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod overlap;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -18,10 +20,8 @@ const BOOTSTRAPPED: Duration = Duration::from_mins(3);
 /// How long twenty may take.
 const ALL_BOOTSTRAPPED: Duration = Duration::from_mins(10);
 const MANY: usize = 20;
-/// The manual promises four at a time. The status of the one that ends may be later than that of the next one.
+/// The manual promises four at a time. The last step of one may be logged after the beginning of the next one.
 const AT_ONCE: usize = 4 + 1;
-/// By the manual a bootstrap gives up its place after two minutes without a step. Its status may be 20 s late.
-const STUCK_S: u64 = 100;
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
@@ -100,39 +100,31 @@ fn many(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         for cluster in &clusters {
             cluster.apply(&file).await?;
         }
-        // A federation that once had all members counts as bootstrapped. Each other one has its steps, and the time of the last.
-        let (mut most, mut bootstrapped, mut progress) = (0, BTreeSet::new(), BTreeMap::new());
+        // A federation that once had all members counts as bootstrapped.
+        let mut bootstrapped = BTreeSet::new();
         let all_bootstrapped = until("twenty federations", ALL_BOOTSTRAPPED, async || {
             // Each list takes processor time from sixty etcds.
             tokio::time::sleep(Duration::from_secs(3)).await;
             let all =
                 clusters[0].kubectl(&["get", "federatedetcds", "-n", namespace(), "-o", "json"]).await?;
-            let (all, now): (Value, _) = (serde_json::from_str(&all)?, Clock::unix_seconds());
-            let (mut underway, mut complete) = (0, 0);
+            let (all, mut complete): (Value, _) = (serde_json::from_str(&all)?, 0);
             for object in all["items"].as_array().into_iter().flatten() {
-                let (name, status) = (object["metadata"]["name"].to_string(), &object["status"]);
+                let status = &object["status"];
                 if status["arithmetic"]["alive"] == 3 && mesh::holds(status, "Quorate") {
-                    bootstrapped.insert(name);
+                    bootstrapped.insert(object["metadata"]["name"].to_string());
                     complete += 1;
-                } else if !status["uid"].is_null() && !bootstrapped.contains(&name) {
-                    let members = status["members"].as_array().map_or_default(Vec::as_slice);
-                    let steps =
-                        members.len() + members.iter().filter(|member| member["role"] == "voter").count();
-                    let last = progress.entry(name).or_insert((steps, now));
-                    if steps > last.0 {
-                        *last = (steps, now);
-                    }
-                    underway += usize::from(now - last.1 < STUCK_S);
                 }
             }
-            most = most.max(underway);
             Ok((complete == MANY).then_some(()))
         })
         .await;
+        let most = overlap::most_at_once(&clusters)?;
+        eprintln!("{most} were bootstrapped at a time");
         if most > AT_ONCE {
             return Err(anyhow!("{most} were bootstrapped at a time").context(Violation));
         }
         all_bootstrapped.with_context(|| format!("bootstrapped: {bootstrapped:?}"))?;
+        ensure!(most > 1, "the logs of the agents show no bootstraps side by side");
         mesh::delete_all(&clusters, &names.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         Ok(Measured::default())
     }

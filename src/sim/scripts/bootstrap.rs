@@ -48,6 +48,48 @@ fn a_slow_bootstrap_keeps_its_place_and_a_stuck_one_loses_it() {
 }
 
 #[test]
+fn a_bootstrap_that_goes_on_has_a_place_again() {
+    let mut play = Play::of(&THREE);
+    play.apply(&THREE, &over(&THREE));
+    let cut = |play: &mut Play, cut| THREE.iter().for_each(|name| play.set(name).setup.agent_cut = cut);
+    play.until(10, |p| p.bootstrap_limit() == 1);
+    cut(&mut play, true);
+    play.until(ROOM_MS / 1_000 + 10, |p| !has_a_place(p));
+    cut(&mut play, false);
+    play.until(90, |p| p.listed().len() == 3);
+    assert!(has_a_place(&play));
+}
+
+#[test]
+fn a_restarted_agent_counts_the_bootstraps_that_it_has_begun() {
+    for calls in 0..4 {
+        let mut play = Play::of(&THREE);
+        play.apply(&THREE, &over(&THREE));
+        play.until(30, |p| p.bootstrap_limit() == 1 && p.calls().len() == calls);
+        for name in THREE {
+            play.restart(name);
+        }
+        play.until(2, has_a_place);
+        play.settle(3, 90);
+        play.until(1, |p| !has_a_place(p));
+    }
+}
+
+#[test]
+fn a_restarted_agent_does_not_count_an_etcd_that_was_complete() {
+    let faults: [fn(&mut Play); 2] =
+        [|p| p.wipe("north"), |p| ["north", "west"].iter().for_each(|at| p.off(at))];
+    for fault in faults {
+        let mut play = Play::three(&THREE);
+        fault(&mut play);
+        for _ in 0..20 {
+            play.restart("east");
+            play.keeps(3, |p| !has_a_place(p));
+        }
+    }
+}
+
+#[test]
 fn nothing_is_bootstrapped_while_a_declared_site_is_silent() {
     let mut play = Play::of(&THREE);
     play.set("west").setup.agent_cut = true;

@@ -9,12 +9,15 @@ use crate::backup::{earlier, staging};
 use crate::ballot::{self, Ballot, BallotMove, Situation, Voter};
 use crate::controller::durable::Change;
 use crate::controller::{Controller, Note, Question, Reply};
+use crate::federation::change::Change::Promote;
+use crate::federation::layout::Layout;
 use crate::federation::member::{Incarnation, IncarnationState};
 use crate::federation::observed::AgedObservation;
 use crate::federation::spec::{RestoreMode, RestoreSpec, Spec};
 use crate::federation::view::MemberView;
 use crate::id::{IncarnationId, MemberId, SiteName, Slot, Uid};
 use crate::intent::record::Record;
+use crate::intent::{IntentKind, LastChange};
 use crate::reason::{Code, Reason, Rule};
 use crate::{node, recovery};
 
@@ -299,6 +302,27 @@ impl Controller {
             self.ballot.waits = Some(Reason::new(Code::BirthsUnderway).numbers(at_once, at_once));
         }
         turn
+    }
+
+    /// Whether record and member list show that this site has proposed the etcd, and that it never had all its voters.
+    pub(super) fn began_unfinished_bootstrap(&self) -> bool {
+        let Record { vote, seeded, effective, changed, removed, .. } = &*self.record;
+        let own = |ballot: &&Ballot| ballot.sites.first() == Some(&self.names.site);
+        let Some(ballot) = vote.as_deref().filter(own) else { return false };
+        if seeded.is_none() {
+            return true;
+        }
+        let same_spec = effective.as_ref().is_some_and(|effective| effective.digest == ballot.spec_digest);
+        if !same_spec || !removed.is_empty() || ballot.spec.adopt.is_some() {
+            return false;
+        }
+        let desired = self.layout().map_or_default(Layout::voters);
+        if let Some(view) = self.view().filter(|view| view.list.is_some()) {
+            return view.voters().count() < desired;
+        }
+        // Only the member list tells the last promotion from the others.
+        let promoted = |last: &LastChange| matches!(last.kind, IntentKind::Change(Promote { .. }));
+        desired > 1 && !changed.as_deref().is_some_and(promoted)
     }
 
     fn mint(&mut self, ballot: &Arc<Ballot>) {

@@ -11,7 +11,8 @@ use crate::id::FederationKey;
 /// Bootstraps at a time. Each one starts etcds at several sites, and their first elections need idle disks.
 pub const AT_ONCE: usize = 4;
 /// After this time without progress, in ms, a bootstrap no longer counts: it waits for something that others may not
-/// need. One that is merely slow keeps its place, or an overloaded site would start ever more of them.
+/// need. One that is merely slow keeps its place, and one that goes on counts again, or an overloaded site would start
+/// ever more of them.
 pub const ROOM_MS: u64 = 120_000;
 
 /// The bootstraps that this site has started.
@@ -31,12 +32,21 @@ impl BootstrapLimit {
     /// Whether the etcd of this federation may bootstrap now; once permitted, it may until [`BootstrapLimit::leave`].
     pub fn enter(&self, federation: &FederationKey, now_ms: u64) -> bool {
         let mut underway = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        underway.retain(|_, progress| now_ms.saturating_sub(progress.at_ms) < ROOM_MS);
-        if underway.len() >= AT_ONCE && !underway.contains_key(federation) {
-            return false;
+        let counts = |progress: &Progress| now_ms.saturating_sub(progress.at_ms) < ROOM_MS;
+        if underway.get(federation).is_some_and(counts) {
+            return true;
         }
+        let free = underway.values().filter(|progress| counts(progress)).count() < AT_ONCE;
+        if free {
+            underway.insert(federation.clone(), Progress { steps: 0, at_ms: now_ms });
+        }
+        free
+    }
+
+    /// Counts a bootstrap that has begun already, whatever the limit says: an earlier agent has permitted it.
+    pub fn resume(&self, federation: &FederationKey, now_ms: u64) {
+        let mut underway = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         underway.entry(federation.clone()).or_insert(Progress { steps: 0, at_ms: now_ms });
-        true
     }
 
     /// The etcd has so many members, and so many of them vote. A learner that is dropped and added again is no progress.

@@ -95,11 +95,20 @@ impl LastReconcile {
     }
 }
 
+/// Whether the members are the desired voters, and all alive.
+fn is_complete(view: &View, desired: &Desired) -> bool {
+    view.voters().count() == desired.slots.len()
+        && view
+            .voters()
+            .all(|m| m.liveness.alive() && m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot)))
+        && view.learners().next().is_none()
+}
+
 impl Controller {
     /// Merges all observations and, if the local member is leader, starts the next step.
     pub(crate) fn plan_next_change(&mut self) {
         self.note_distance();
-        let rests = self.at_rest();
+        let (rests, mut complete) = (self.at_rest(), false);
         if let Some(mut desired) = self.desired().filter(|_| !rests) {
             // The planner reads from the local observation whether this site has begun a hibernation.
             if self.hibernating.is_some() {
@@ -131,6 +140,7 @@ impl Controller {
             self.advance_upgrade(&view, &desired);
             self.reclaim_space(&view);
             self.last.active = self.record.hibernated.is_none() && self.wants(&view, &desired);
+            complete = is_complete(&view, &desired);
             self.execute(&view, &desired);
             self.take_over(&view, self.last.placement);
         } else {
@@ -138,7 +148,9 @@ impl Controller {
             self.follow_rollout(None);
             self.last.active = !rests;
         }
-        if !self.last.active {
+        if self.last.active && self.began_unfinished_bootstrap() {
+            self.settings.bootstrap_limit.resume(&self.names.federation, self.now);
+        } else if complete || !self.last.active {
             self.settings.bootstrap_limit.leave(&self.names.federation);
         }
     }
@@ -374,17 +386,12 @@ impl Controller {
 
     /// Whether the federation is active: every agent polls each second then.
     fn wants(&self, view: &View, desired: &Desired) -> bool {
-        let up_to_date = view.voters().count() == desired.slots.len()
-            && view.voters().all(|m| {
-                m.liveness.alive() && m.slot.as_ref().is_some_and(|slot| desired.slots.contains(slot))
-            })
-            && view.learners().next().is_none();
         // Only the frequent probes renew the reports that a step waits for.
         let stale = self.last.decision.reason().is_some_and(|reason| reason.code == Code::MatrixStale);
         let blocked =
             (self.updating.blocked || self.rolling.waits()) && self.last.decision.step().is_none() && !stale;
         let decided = !view.own_leads || blocked || matches!(self.last.decision, Decision::Done);
-        !up_to_date
+        !is_complete(view, desired)
             || desired.pending.is_some()
             || view.open.is_some()
             || self.run.active()
