@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::condition::{ConditionType, Status};
+use crate::condition::{ConditionStatus, ConditionType, Status};
 use crate::federation::observed::AlarmKind;
 use crate::reason::{Code, Reason, Rule};
 use crate::{progress, restart};
@@ -180,6 +180,11 @@ impl Case<'_> {
             .collect()
     }
 
+    fn quorum_is_unknown(&self) -> bool {
+        let mut conditions = self.status.conditions.iter();
+        conditions.any(|one| one.kind == ConditionType::Quorate && one.status == ConditionStatus::Unknown)
+    }
+
     /// Whether agents answer for a majority of voters that have their data: then a start or a restart helps (rule I28).
     fn majority_survives(&self) -> bool {
         let Status { members, sites, .. } = self.status;
@@ -311,6 +316,10 @@ pub fn of(reason: &Reason, status: &Status) -> Vec<Remedy> {
         C::DataLost => [case.repair(Fault::Member)].into_iter().chain(recover()).collect(),
         C::MemberUnresponsive | C::MemberStalled | C::EtcdExits => {
             [case.repair(Fault::Member)].into_iter().chain(case.declare_lost()).collect()
+        }
+        // Without a known quorum no member can be declared lost.
+        C::PeerUnreachable if case.quorum_is_unknown() => {
+            case.regain_quorum().into_iter().chain(recover()).collect()
         }
         C::IntentUnresolved
         | C::ExecutorUnavailable

@@ -183,7 +183,9 @@ impl World {
                 world.granted(s, v, *grant);
             }
             Action::Restart { slot, defragment: true, .. } => world.defragment(s, &slot),
-            Action::Restart { slot, defragment: false, .. } => world.reread(s, &slot),
+            Action::Restart { slot, defragment: false, .. } | Action::RestartStuck(slot, _, 0) => {
+                world.reread(s, &slot);
+            }
             Action::RestartStuck(slot, ..) => world.restart_stuck(s, &slot),
             Action::Archive(slot, id, why) => {
                 let v = world.volume(s, &slot);

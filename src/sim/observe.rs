@@ -16,6 +16,8 @@ impl World {
     pub(crate) fn running(&self, s: usize, slot: &Slot) -> Option<(usize, At)> {
         let own =
             self.sites[s].volumes.iter().find(|volume| volume.slot == *slot).and_then(|volume| volume.node);
+        // It admits its agent only if it has read the roots of their site.
+        let own = own.filter(|(c, at)| self.clusters[*c].nodes[*at].trusts & self.sites[s].trust.own != 0);
         let external = || self.external(s).find(|(other, _)| other == slot).map(|(_, at)| (0, at));
         own.or_else(external).filter(|(c, at)| answers(&self.clusters[*c].nodes[*at]))
     }

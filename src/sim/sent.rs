@@ -105,7 +105,7 @@ impl World {
 
     /// Checks a planned restart or eviction: one at a time, and while another voter is missed only if a quorum stays.
     pub(crate) fn judge_interruption(&mut self, s: usize, v: usize) {
-        let Some((conf, (_, at))) = self.truth.conf.clone().zip(self.sites[s].volumes[v].node) else {
+        let Some((conf, (c, at))) = self.truth.conf.clone().zip(self.sites[s].volumes[v].node) else {
             return;
         };
         // A member that has only just come back still counts as down, and may be restarted at any time.
@@ -115,10 +115,17 @@ impl World {
         }
         let voters = conf.voters().count();
         let alive = conf.voters().filter(|voter| self.truth.alive(*voter, self.now)).count();
+        // If the roots of a majority were replaced, no order of restarts keeps a quorum.
+        let unread = self.sites.iter().filter(|site| self.clusters[c].nodes[at].trusts & site.trust.own == 0);
+        let unread = unread
+            .flat_map(|site| &site.volumes)
+            .filter(|volume| volume.node.is_some_and(|(_, at)| conf.is_voter(at)));
+        let is_unavoidable =
+            self.running(s, &self.sites[s].volumes[v].slot).is_none() && unread.count() > voters / 2;
         let mut volumes = self.sites.iter().flat_map(|site| &site.volumes);
         if volumes.any(|other| other.interrupted && other.node.is_some_and(|(_, at)| conf.is_voter(at))) {
             self.violate("interruption", format!("site {} stops a second voter", self.names[s]));
-        } else if alive < voters && alive <= voters / 2 + 1 && !self.may_pause_writes() {
+        } else if alive < voters && alive <= voters / 2 + 1 && !self.may_pause_writes() && !is_unavoidable {
             self.violate(
                 "interruption",
                 format!("site {} stops a voter that the quorum needs", self.names[s]),

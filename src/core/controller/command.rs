@@ -170,6 +170,7 @@ pub enum Action {
         defragment: bool,
     },
     /// Kills an etcd and starts it again, unless it serves a read or has changed its files within so many ms (rule I28).
+    /// With 0 it is stopped gracefully, whatever it does.
     RestartStuck(Slot, IncarnationId, u64),
     /// Stops an incarnation and archives its directory, with the reason.
     Archive(Slot, IncarnationId, &'static str),

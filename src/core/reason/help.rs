@@ -235,10 +235,11 @@ impl Code {
                 "no learner is added at the new site; etcd reads peer roots only at its start, so members are restarted one at a \
                  time, the leader last and after leadership was moved away, and then the learner is added"
             }
-            Self::RootsUndelivered
-            | Self::RootsUnread
-            | Self::RootsUnknown
-            | Self::ApplicationsUnconfirmed => {
+            Self::RootsUnread => {
+                "a rotation stays in its phase, in which all certificates are trusted; a member that does not admit its \
+                 own agent is restarted once a majority has accepted the roots of its site"
+            }
+            Self::RootsUndelivered | Self::RootsUnknown | Self::ApplicationsUnconfirmed => {
                 "the rotation stays in its phase, in which all certificates are trusted; nothing else waits for it"
             }
             Self::UnscopedIssuer

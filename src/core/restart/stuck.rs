@@ -3,7 +3,7 @@
 
 use crate::federation::observed::{AlarmKind, LocalMember, Status};
 use crate::federation::view::View;
-use crate::id::{Index, MemberId};
+use crate::id::{Index, MemberId, SiteName, Slot};
 use crate::membership::quorum::quorum;
 
 /// The shortest wait, which is also the time between the turns of two members.
@@ -20,6 +20,8 @@ pub enum Cause {
     Majority,
     /// It has not read CA roots that its site has accepted. Without them it may never find a leader.
     Roots,
+    /// It has not read the CA roots of its own site. It may serve reads, but not to its agent or to a new client.
+    OwnRoots,
 }
 
 impl Cause {
@@ -29,6 +31,7 @@ impl Cause {
             Self::Leads => "it regards itself as the leader, and serves no reads",
             Self::Majority => "a majority serves no reads, although the links work",
             Self::Roots => "it has no leader, and reads the current CA roots",
+            Self::OwnRoots => "it does not admit its agent, and reads the current CA roots",
         }
     }
 }
@@ -90,7 +93,21 @@ pub fn serves_nothing(view: &View, member: MemberId, own: Option<&Status>) -> bo
     view.member(member).is_none_or(|m| !m.liveness.alive()) && own.is_none_or(|own| own.leader.is_none())
 }
 
-/// How long that has to last: ten election timeouts, and as much again for each member whose turn is earlier.
+/// Whether the agents of a majority of these slots accept this site. Until then a member that reads the new roots of its
+/// site would lose the connections that it has, and get no others.
+pub fn is_accepted(view: &View, slots: &[Slot]) -> bool {
+    awaited(view, slots, &[]).is_none()
+}
+
+/// The first silent site, if the agents of a majority of these slots are neither reachable nor known to be `answering`.
+pub fn awaited<'a>(view: &View, slots: &'a [Slot], answering: &[&SiteName]) -> Option<&'a SiteName> {
+    let answers =
+        |site: &&SiteName| **site == view.me || view.reachable(site).is_some() || answering.contains(site);
+    let (present, silent): (Vec<_>, Vec<_>) = slots.iter().map(|slot| &slot.site).partition(answers);
+    silent.into_iter().min().filter(|_| present.len() < quorum(slots.len()))
+}
+
+/// How long a cause has to last: ten election timeouts, and as much again for each member whose turn is earlier.
 pub fn wait_ms(election_ms: u32, earlier: usize, restarts: u32) -> u64 {
     ((10 * u64::from(election_ms)).max(LEAST_MS) * (earlier as u64 + 1)) << restarts.min(DOUBLINGS)
 }
@@ -171,6 +188,25 @@ mod tests {
             report.links.iter_mut().for_each(|link| link.misses = 1);
         }
         assert!(!is_majority(&view, MemberId(1), 3), "one missed probe is a doubt");
+    }
+
+    #[test]
+    fn new_roots_are_read_once_a_majority_accepts_them() {
+        let judged = |silent: &str, untrusted: &str| {
+            let mut view = crate::membership::links::tests::view("abcde", &[]);
+            for site in view.sites.iter_mut().filter(|site| silent.contains(site.name.as_str())) {
+                site.age_ms = None;
+            }
+            let slots: Vec<_> = view.members.iter().filter_map(|member| member.slot.clone()).collect();
+            let sites = slots.iter().map(|slot| &slot.site);
+            let answering: Vec<_> = sites.filter(|site| untrusted.contains(site.as_str())).collect();
+            (is_accepted(&view, &slots), awaited(&view, &slots, &answering).map(ToString::to_string))
+        };
+        assert_eq!([judged("", ""), judged("de", "")], [(true, None), (true, None)]);
+        assert_eq!(judged("ade", ""), (true, None), "a site accepts itself");
+        assert_eq!(judged("cde", ""), (false, Some("c".to_owned())));
+        assert_eq!(judged("cde", "c"), (false, None), "it answers, and has yet to accept");
+        assert_eq!(judged("bcde", "b"), (false, Some("c".to_owned())));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Trouble that does not end by itself. The operator of these tests does only what a status says.
 
-use quorate_core::remedy::Action;
+use quorate_core::condition::ConditionStatus;
+use quorate_core::remedy::{Action, RECOVER};
 
 use super::*;
 use crate::faults::Fault;
@@ -53,6 +54,77 @@ fn a_rebuilt_site_comes_back_without_a_restart_of_the_two_voters() {
     play.settle(3, 30);
     assert_eq!(play.log(None, "rereads"), ["", ""], "once each, and none as leader");
     assert_eq!((play.log(None, "Sponsored: ").len(), play.log(None, "SponsorshipEnded: ").len()), (1, 1));
+}
+
+/// The members keep their connections to each other, so they serve reads and do not admit their new agents.
+#[test]
+fn members_that_outlive_the_roots_of_their_sites_read_the_new_ones() {
+    for sites in 1..8 {
+        let mut play = Play::three(&THREE);
+        let installed: Vec<usize> = (0..3).filter(|s| sites >> s & 1 == 1).collect();
+        for s in &installed {
+            play.0.new_roots(*s);
+            play.restart(THREE[*s]);
+        }
+        play.wait(120);
+        assert!(play.has_leader() && play.log(None, "rereads").is_empty(), "{sites}: {}", play.story());
+        let status = play.status(THREE[installed[0]]);
+        assert!(!format!("{status:?}").contains("quorate recover"), "{sites}: {status:?}");
+        let quorate = play.condition(THREE[installed[0]], ConditionType::Quorate);
+        assert_eq!((quorate.status, quorate.reason.as_str()), (ConditionStatus::Unknown, "RootsUnread"));
+        for s in &installed {
+            play.0.connect(Some(*s));
+        }
+        play.settle(3, 120);
+        play.converges(60);
+        assert_eq!(play.log(None, "rereads").len(), 3, "{sites}: once each");
+        assert!(!play.calls().contains(&"Remove"), "{sites}: no member is replaced");
+    }
+}
+
+/// Its restart waits for a majority of the agents, so the status has to name them.
+#[test]
+fn a_member_that_outlives_its_roots_and_the_other_agents_has_a_way_out() {
+    for members_are_lost in [false, true] {
+        let mut play = Play::three(&THREE);
+        play.0.new_roots(play.number("east"));
+        for name in ["west", "north"] {
+            play.set(name).gone = true;
+            play.set(name).agents.clear();
+            if members_are_lost {
+                play.off(name);
+            }
+        }
+        play.restart("east");
+        play.wait(120);
+        let status = play.status("east");
+        let reason = status.reason.unwrap();
+        assert_eq!((reason.code, reason.site), (Code::PeerUnreachable, Some(site("north"))));
+        assert!(reason.have > 100_000, "the age of the silence: {}", status.decision);
+        assert_eq!(play.condition("east", ConditionType::Quorate).status, ConditionStatus::Unknown);
+        let last = status.remedies.last().unwrap();
+        assert_eq!((last.command.as_deref(), last.only_if.is_some()), (Some(RECOVER), true));
+        if members_are_lost {
+            for name in ["west", "north"] {
+                let (_, at) = play.volume(name).node.unwrap();
+                play.0.lose_disk_of(at);
+            }
+            play.0.scenario.current = play.at("east").cr.clone();
+            assert!(play.0.recover(play.number("east")));
+            let mut spec = json!(play.0.scenario.current.as_ref().unwrap().spec);
+            play.wait(10);
+            spec["restore"]["lostSites"] = json!(["west", "north"]);
+            play.apply(&["east"], &spec);
+            play.until(300, |p| p.record("east").unwrap().seeded.is_some_and(|new| new.epoch.0 == 2));
+        } else {
+            for name in ["west", "north"] {
+                play.set(name).gone = false;
+                play.restart(name);
+            }
+            play.0.connect(Some(play.number("east")));
+            play.settle(3, 120);
+        }
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::federation::view::View;
 use crate::id::IncarnationId;
 use crate::lasting::Lasting;
 use crate::membership::stranded;
-use crate::reason::Code;
+use crate::reason::{Code, Reason};
 use crate::recovery;
 use crate::restart::stuck::{self, Cause, Progress};
 
@@ -79,6 +79,31 @@ impl Controller {
         all
     }
 
+    /// Whether a running etcd does not answer this agent, and was started before the present roots of this site existed.
+    fn refuses_agent(&self, i: &Incarnation) -> bool {
+        let is_unread = |held| self.facts.roots.unread(held).any(|site| *site == self.names.site);
+        self.running_etcd(i).is_some()
+            && self.observer.status(&i.slot).is_none()
+            && self.held(&i.slot).is_some_and(is_unread)
+    }
+
+    /// The reason, if a local member does not admit this agent.
+    pub(crate) fn without_access(&self) -> Option<Reason> {
+        let i = self.record.incarnations.iter().find(|i| self.refuses_agent(i))?;
+        let reason = Reason::new(Code::RootsUnread).site(&self.names.site).detail(i.slot.to_string());
+        Some(Reason { member: i.member, ..reason })
+    }
+
+    /// Why the restart of such a member may never come: too few agents answer. `silent_ms` is the age of a site that
+    /// has never answered.
+    pub(crate) fn without_agents(&self, silent_ms: u64) -> Option<Reason> {
+        let untrusted: Vec<_> =
+            self.facts.untrusted.iter().filter_map(|reason| reason.site.as_ref()).collect();
+        let silent = stuck::awaited(self.view()?, &self.layout()?.slots, &untrusted)?;
+        let age_ms = self.view()?.site(silent).and_then(|site| site.age_ms);
+        Some(Reason::new(Code::PeerUnreachable).site(silent).numbers(age_ms.unwrap_or(silent_ms), 0))
+    }
+
     /// Why a restart may help a member that serves nothing.
     fn stuck_for(&self, view: &View, i: &Incarnation) -> Option<Cause> {
         let (spec, (report, _), member) =
@@ -87,6 +112,9 @@ impl Controller {
             .held(&i.slot)
             .is_some_and(|held| self.facts.roots.unread(held).any(|site| spec.has_site(site)));
         if unread && stuck::serves_nothing(view, member, self.observer.status(&i.slot)) {
+            if self.refuses_agent(i) {
+                return stuck::is_accepted(view, &self.layout()?.slots).then_some(Cause::OwnRoots);
+            }
             return Some(Cause::Roots);
         }
         let is_paused = self.local_spec.as_ref().is_some_and(|own| own.paused);
@@ -128,8 +156,13 @@ impl Controller {
         self.repairing.causes = Lasting::default();
         self.note(Note::Refusal(Code::MemberStuck.name()));
         self.event("Restarting", format!("{slot}: {}", cause.text()));
-        // A member without the roots of its peers campaigns, and so it keeps writing its log.
-        let still_ms = if cause == Cause::Roots { 1 } else { stuck::wait_ms(election_ms, 0, 0) / 2 };
+        let still_ms = match cause {
+            // Its connections to its peers may outlive the roots, and then it goes on serving reads.
+            Cause::OwnRoots => 0,
+            // A member without the roots of its peers campaigns, and so it keeps writing its log.
+            Cause::Roots => 1,
+            Cause::Leads | Cause::Majority => stuck::wait_ms(election_ms, 0, 0) / 2,
+        };
         self.act(OnSuccess::Other("restart"), Action::RestartStuck(slot, id, still_ms));
     }
 

@@ -143,6 +143,13 @@ impl Controller {
         self.now.saturating_sub(since) < FIRST_LIST_MS && !self.facts.reports.iter().any(down)
     }
 
+    /// Adds that a local member does not admit this agent, and what its restart waits for.
+    fn with_access(&self, status: Status) -> Status {
+        let Some(reason) = self.without_access() else { return status };
+        let unlisted_ms = self.published.unlisted_since.map_or(0, |at| self.now.saturating_sub(at));
+        status::without_access(status, &reason, self.without_agents(unlisted_ms).as_ref())
+    }
+
     /// The current state for users. `clients` are the client URLs of all members, as a local member listed them last.
     pub fn published(&self, events: Events, clients: &[(MemberId, String)]) -> Published {
         let (desired, superseded) = (self.desired(), self.superseded());
@@ -173,6 +180,7 @@ impl Controller {
             let waits = outdated.or(own).or_else(|| self.ballot.waits.clone());
             status::not_bootstrapped(&self.names, &self.record, &self.sites(), &observations, waits.as_ref())
         };
+        let status = self.with_access(status);
         let status = match &self.missing {
             Some(why) => status::without_record(status, &self.why_missing(), why),
             None => status,

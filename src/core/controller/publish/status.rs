@@ -265,6 +265,24 @@ fn blocked_by(status: Status, reason: &Reason, message: String) -> Status {
     Status { decision: reason.to_string(), reason: Some(reason.clone()), ..status }
 }
 
+/// Adds that a local member does not admit its agent. No read has failed for lack of a quorum then, so none is said to be lost.
+/// `waits` is what keeps the member from being restarted.
+pub(super) fn without_access(mut status: Status, unread: &Reason, waits: Option<&Reason>) -> Status {
+    let reason = waits.unwrap_or(unread);
+    for condition in status.conditions.iter_mut().filter(|one| one.reason == Code::QuorumLost.name()) {
+        let (known, reason) = if condition.kind == ConditionType::Quorate {
+            (ConditionStatus::Unknown, unread)
+        } else {
+            (condition.status, reason)
+        };
+        *condition = Condition::new(condition.kind, known, reason.code.name(), reason.to_string());
+    }
+    if status.reason.as_ref().is_some_and(|lost| lost.code == Code::QuorumLost) {
+        (status.decision, status.reason) = (reason.to_string(), Some(reason.clone()));
+    }
+    status
+}
+
 /// Adds that the spec names a site that the configuration of this agent does not contain.
 pub(super) fn without_peer(status: Status, site: &SiteName) -> Status {
     let reason = Reason::new(Code::NoPeer).site(site);
@@ -274,7 +292,9 @@ pub(super) fn without_peer(status: Status, site: &SiteName) -> Status {
 /// Adds that the agent of a site answers with CA roots that are not trusted here. That explains every wait for the site.
 pub(super) fn without_trust(status: Status, reason: &Reason) -> Status {
     let status = failing(status, ConditionType::PeersReachable, reason, reason.to_string());
-    let waits = status.reason.as_ref().is_some_and(|waits| waits.site.is_none() || waits.site == reason.site);
+    let explained =
+        |waits: &Reason| waits.site.is_none() || waits.site == reason.site || waits.code == Code::RootsUnread;
+    let waits = status.reason.as_ref().is_some_and(explained);
     if waits || status.members.is_empty() {
         Status { decision: reason.to_string(), reason: Some(reason.clone()), ..status }
     } else {
