@@ -5,4 +5,5 @@ pub mod cmd;
 pub mod failure;
 pub mod output;
 pub mod pod;
+mod polling;
 mod text;

@@ -17,6 +17,7 @@ use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
 use crate::output::{Plain, json, print};
+use crate::polling::answered;
 
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -205,7 +206,7 @@ async fn continue_rotation(client: &Client, timeout: Duration) -> Result<(), Fai
 async fn rested(client: &Client, timeout: Duration) -> Result<Progress, Failure> {
     let (clock, mut spinner) = (Clock::start(), Spinner::start("rotating the CA roots"));
     loop {
-        let progress = client.roots().await?;
+        let progress = answered(&clock, timeout, &mut spinner, async || client.roots().await).await?;
         let needed = progress.waits_for.iter().any(|reason| reason.code == Code::ApplicationsUnconfirmed);
         let Some(phase) = progress.phase.filter(|_| !needed) else { return Ok(progress) };
         let waits = progress.waits_for.first().map_or_default(|reason| format!(": {reason}"));

@@ -16,6 +16,7 @@ use super::target::full_name;
 use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
+use crate::polling::answered;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const BACKUP_TIMEOUT: Duration = Duration::from_mins(5);
@@ -89,7 +90,7 @@ pub(super) async fn cover(client: &Client, status: &Status, point: RestorePoint)
     super::snapshots::require_backups(status)?;
     let mut spinner = Spinner::start("backing up the latest changes");
     while clock.elapsed() < BACKUP_TIMEOUT {
-        if let Some(view) = view().await? {
+        if let Some(view) = answered(&clock, BACKUP_TIMEOUT, &mut spinner, &view).await? {
             if backup::holders(&view, wanted.request, wanted.revision)
                 .iter()
                 .any(|(site, _)| **site == view.me)

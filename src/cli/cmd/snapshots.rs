@@ -22,6 +22,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
 use crate::output::table::{table, wrap};
 use crate::output::{Plain, json, print};
+use crate::polling::answered;
 
 /// Poll interval; the agent answers from memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -171,7 +172,8 @@ async fn saved(client: &Client, status: &Status, timeout: Duration) -> Result<()
     let (clock, mut spinner) =
         (Clock::start(), Spinner::start(&format!("{name}: backing up to revision {wanted}")));
     loop {
-        let report = client.view(&status.namespace, &status.name).await?.ok_or_else(none)?;
+        let ask = async || client.view(&status.namespace, &status.name).await;
+        let report = answered(&clock, timeout, &mut spinner, ask).await?.ok_or_else(none)?;
         let (now, view) = (&report.status, report.view.as_ref());
         if status.uid.is_some() && (now.uid, now.epoch) != (status.uid, status.epoch) {
             return Err(Failure::message(

@@ -24,6 +24,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::progress::{Bar, Spinner};
 use crate::output::table::{bytes, table};
 use crate::output::{Plain, json, print};
+use crate::polling::answered;
 
 /// Poll interval; the agent answers from memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -179,7 +180,8 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
     let (mut begun, mut done) = (false, 0);
     while clock.elapsed() < timeout {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let events = client.events(namespace, name).await?.unwrap_or_default();
+        let ask = async || client.events(namespace, name).await;
+        let events = answered(&clock, timeout, &mut spinner, ask).await?.unwrap_or_default();
         let events: Vec<Event> = serde_json::from_value(events).unwrap_or_default();
         if events.last().map_or(0, |last| last.number) < before {
             let message = format!("the agent was restarted, and has forgotten the request for {full}");
@@ -196,7 +198,8 @@ async fn reclaimed(client: &Client, status: &Status, timeout: Duration) -> Resul
                 _ => {}
             }
         }
-        let now = client.one(namespace, name).await?.unwrap_or_default();
+        let ask = async || client.one(namespace, name).await;
+        let now = answered(&clock, timeout, &mut spinner, ask).await?.unwrap_or_default();
         if let Some(work) = now.due().iter().find(|work| work.kind == "Defragmentation") {
             // No voter counts as done while the leader changes.
             done = work.done.max(done);

@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::progress::Spinner;
 use crate::output::table::count;
+use crate::polling::answered;
 
 /// The status is polled this often; the agent answers from memory.
 const POLL: Duration = Duration::from_millis(500);
@@ -104,7 +105,8 @@ pub(super) async fn all(
     for preview in previews {
         let (namespace, name) = (preview.key.namespace.as_str(), preview.key.name.as_str());
         loop {
-            let status = match client.one(namespace, name).await {
+            let ask = async || client.one(namespace, name).await;
+            let status = match answered(&clock, timeout, &mut spinner, ask).await {
                 Ok(status) => status,
                 // The wait continues while the agent restarts.
                 Err(failure) if clock.elapsed() < timeout && failure.exit == Exit::Unreachable => None,

@@ -77,7 +77,7 @@ impl Progress {
             let missing = match check().await {
                 Ok(Polled::Done(value)) => return Ok(value),
                 Ok(Polled::Pending(missing)) => format!("{site}: {missing}"),
-                Err(failure) if failure.exit == Exit::Unreachable && !late => {
+                Err(failure) if matches!(failure.exit, Exit::Unreachable | Exit::Timeout) && !late => {
                     format!("{site}: no answer yet")
                 }
                 Err(failure) => return Err(failure),
