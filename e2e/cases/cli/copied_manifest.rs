@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::federation::TestFederation;
 use quorate_harness::sites::{FEDERATION, THREE, on_sites};
+
+use crate::support::neighbours::logged;
 
 pub(super) const CASES: Cases =
     Cases::of(module_path!(), &[Suite::Reports], &[Case::new("a_copy_of_a_manifest", a_copy_of_a_manifest)]);
@@ -20,11 +22,10 @@ fn a_copy_of_a_manifest(minor: Minor) -> Result<Outcome> {
         let copy = format!("{FEDERATION}-old");
         sites.mesh.sites.iter().try_for_each(|site| site.apply(&copy, &old))?;
         let file = format!("{copy}.yaml");
-        sites.until("the copies to be noticed", |now| now.len() == 3).await?;
-        federation.change(&new, &THREE).await?;
         for site in &sites.mesh.sites {
-            ensure!(site.log_tail(10_000).contains(&file), "{} does not log {file}", site.name);
+            logged(site, &[&file]).await?;
         }
+        federation.change(&new, &THREE).await?;
         federation.end(&THREE, 1..).await
     })
 }
