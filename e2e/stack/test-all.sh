@@ -45,6 +45,7 @@ if [[ -n $dry ]]; then
 fi
 [[ $(id -u) -eq 0 ]] || die "test-all: the cases make network namespaces, which needs root"
 
+ended_badly=()
 run() { # CASE...: those of one line of the plan
   local command code=0
   case $1 in
@@ -58,7 +59,9 @@ run() { # CASE...: those of one line of the plan
   env --default-signal=INT,QUIT timeout "$((${end:+end > SECONDS ? end - SECONDS : 1} + 0))" "${command[@]}" "$@" </dev/null >&2 &
   wait $! || code=$?
   [[ $code -ne 124 ]] || say "test-all: the time is over; the cases that were running have no result"
-  [[ $code -eq 0 || $code -eq 124 ]]
+  [[ $code -eq 0 || $code -eq 124 ]] && return
+  ended_badly+=("test-all: the run of $1${2:+ and $(($# - 1)) more} has ended with the exit code $code")
+  return 1
 }
 trap 'say "test-all: stopping"; trap "" HUP INT TERM; kill $! 2>/dev/null; wait; exit 130' HUP INT TERM
 
@@ -73,6 +76,8 @@ while has_time && [[ $(results) != "$before" ]]; do
   done <<<"$batches"
 done
 
+# A run can fail without a failed case: at its start, at a limit of all its cases, or when it cleans up.
+for line in "${ended_badly[@]}"; do say "$line"; done
 if [[ -n $partial ]]; then
   verdict ran "${selection[@]}" <<<"$list" || code=1
 else
