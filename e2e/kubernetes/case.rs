@@ -200,7 +200,9 @@ impl Case {
         self.prepare(&clusters).await?;
         eprintln!("{:.0?}: the case begins in the namespace {}", clock.elapsed(), namespace());
         let result = self.checked(&clusters).await;
-        eprintln!("{:.0?}: the case has ended", clock.elapsed());
+        // The diagnostics of overloaded clusters take minutes, and the case may be killed in them.
+        let error = result.as_ref().err().map_or_default(|error| format!(": {error:#}"));
+        eprintln!("{:.0?}: the case has ended{error}", clock.elapsed());
         if result.as_ref().is_err_and(|error| self.is_overloaded(error)) {
             // Nothing can be asked of such clusters, and the next case must not meet their load.
             try_join_all(clusters.iter().map(|cluster| cluster.script("stop", &[]))).await?;

@@ -125,8 +125,13 @@ network_down() { # call it locked
   done
 }
 
+launch_on_host() { # PROGRAM COMMAND...
+  # shellcheck disable=SC2016 # the inner shell expands it
+  launch "$dir" "$1" sh -ec 'echo $$ >"$0/cgroup.procs"; exec "$@"' "$(cpu_cgroup "$hosts_cgroup")" "${@:2}"
+}
+
 launch_in_node() { # NODE PROGRAM COMMAND...
-  launch "$dir" "$2" nsenter --net="/run/netns/$(netns "$1")" "${@:3}"
+  launch_on_host "$2" nsenter --net="/run/netns/$(netns "$1")" "${@:3}"
 }
 
 apiserver_ready() { kubectl get --raw=/readyz >/dev/null 2>&1; }
@@ -183,7 +188,7 @@ switch_on() {
   launch_in_node 1 scheduler unshare --pid --fork --kill-child sh -c 'while :; do "$@"; sleep 1; done' sh \
     "$programs/kube-scheduler" --kubeconfig="$dir/scheduler.kubeconfig" --leader-elect=false
   kubectl apply -f "$here/coredns.yaml" -f "$here/storage.yaml" >/dev/null
-  launch "$dir" cloud unshare --pid --fork --kill-child "$here/cloud.sh" "$dir"
+  launch_on_host cloud unshare --pid --fork --kill-child "$here/cloud.sh" "$dir"
   within 120 "$name: ready nodes (see $dir/node-1/logs and $dir/logs)" nodes_ready "$since"
 }
 

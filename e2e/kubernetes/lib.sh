@@ -167,11 +167,16 @@ hub_up() { # call it locked
   ip -n $hub link set machine master wan up
   ip address add 10.99.0.1/16 dev quorate0
   ip link set quorate0 up
-  weigh_pods
+  # Pods and hosts get equal shares of busy processors. With less, an etcd would wait behind the dozens of programs of
+  # three clusters, or API servers and kubelets would answer nothing for minutes.
+  weigh_cgroup "$pods" 100
+  weigh_cgroup "$hosts_cgroup" 100
 }
 
 # All containers are below this cgroup.
 pods=quorate-kubernetes${QUORATE_BED:+-$QUORATE_BED}
+# The control planes and the programs of the nodes are in this one.
+hosts_cgroup=$pods-hosts
 
 # A cgroup in every hierarchy, with all controllers.
 make_cgroups() { # FOLDER
@@ -190,17 +195,21 @@ make_cgroups() { # FOLDER
   done
 }
 
-# Gives etcd a processor when it needs one, as on its own node. The cgroup of all containers would otherwise weigh as
-# much as a single process beside it, and the control planes of three clusters have dozens of those.
-weigh_pods() {
-  local v1=/sys/fs/cgroup/cpu v2=/sys/fs/cgroup
-  if [[ -d $v1 ]]; then
-    mkdir -p "$v1/$pods"
-    echo 262144 >"$v1/$pods/cpu.shares"
+# cpu_cgroup NAME: its folder in the hierarchy that shares the processors.
+cpu_cgroup() {
+  if [[ -d /sys/fs/cgroup/cpu ]]; then echo "/sys/fs/cgroup/cpu/$1"; else echo "/sys/fs/cgroup/$1"; fi
+}
+
+# weigh_cgroup NAME PERCENT: creates it with so much of the greatest weight. Its processes keep that in new sessions too.
+weigh_cgroup() {
+  local folder
+  folder=$(cpu_cgroup "$1")
+  mkdir -p "$folder"
+  if [[ -d /sys/fs/cgroup/cpu ]]; then
+    echo $((262144 * $2 / 100)) >"$folder/cpu.shares"
   else
-    mkdir -p "$v2/$pods"
-    echo +cpu >"$v2/cgroup.subtree_control"
-    echo 10000 >"$v2/$pods/cpu.weight"
+    echo +cpu >/sys/fs/cgroup/cgroup.subtree_control
+    echo $((100 * $2)) >"$folder/cpu.weight"
   fi
 }
 
@@ -217,6 +226,7 @@ hub_down() { # call it locked; only the last cluster removes the network
     rmdir /run/netns 2>/dev/null || true
   fi
   rmdir_cgroups "$pods"
+  rmdir_cgroups "$hosts_cgroup"
   rm -f "$run/.hub" "$run/.netns" "$run/kubeconfig"
 }
 

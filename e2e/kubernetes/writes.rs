@@ -116,6 +116,14 @@ fn is_dropped(error: &str) -> bool {
     error.contains(Unknown::Deadline.reason()) || error.contains("raft proposal dropped")
 }
 
+/// Whether a voter answers and knows a leader; otherwise the cause.
+async fn follows(client: &EtcdClient, samples: &Samples) -> Result<(), String> {
+    let status = client.with_deadline(ANSWER).status().await.map_err(|error| error.to_string())?;
+    let term = status.header.raft_term;
+    samples.lock().terms.entry(term).or_insert_with(Timestamp::now);
+    if status.leader == 0 { Err(format!("no leader in term {term}")) } else { Ok(()) }
+}
+
 /// Asks all voters at once, ten times a second.
 fn sample(clients: Vec<EtcdClient>, samples: Samples) -> Shutdown {
     let shutdown = Shutdown::new();
@@ -127,18 +135,14 @@ fn sample(clients: Vec<EtcdClient>, samples: Samples) -> Shutdown {
             let (clients, samples) = (clients.clone(), samples.clone());
             // The next sample does not wait for these answers.
             answers.spawn_until(async move {
-                let follows = async |client: &EtcdClient| {
-                    let status = client.with_deadline(ANSWER).status().await.ok()?;
-                    samples.lock().terms.entry(status.header.raft_term).or_insert_with(Timestamp::now);
-                    (status.leader != 0).then_some(())
-                };
-                let following = futures::future::join_all(clients.iter().map(follows))
-                    .await
-                    .into_iter()
-                    .flatten()
-                    .count();
+                let answers =
+                    futures::future::join_all(clients.iter().map(|one| follows(one, &samples))).await;
+                let following = answers.iter().flatten().count();
                 let mut all = samples.lock();
-                all.fewest = all.fewest.min(following);
+                if following < all.fewest {
+                    eprintln!("{}: {following} voters follow a leader: {answers:?}", Timestamp::now());
+                    all.fewest = following;
+                }
             });
         }
     });

@@ -44,7 +44,7 @@ missing=$(unmatched "$names" "$@")
 
 # The cases measure the gaps of their own requests. With the weight of any other session they would wait for a processor
 # behind the pods (e2e/kubernetes/lib.sh), and count that too.
-weigh() { [[ ! -w /proc/self/autogroup ]] || echo "$1" >/proc/self/autogroup || true; }
+cases_cgroup=quorate-cases
 
 started=
 export QUORATE_BARE=$run-bare
@@ -52,15 +52,14 @@ remove_bare() { bare_down "$QUORATE_BARE" quorate-bare && rm -rf "$QUORATE_BARE"
 remove_bare # the remains of a killed run
 # shellcheck disable=SC2317 # the trap calls it
 finish_all() {
-  weigh 0
   remove_bare
   [[ -z $started || -n ${QUORATE_KEEP:-} ]] || "$here/down.sh" >&2
+  rmdir_cgroups "$cases_cgroup"
 }
 trap finish_all EXIT
 trap 'exit 130' HUP INT TERM
 
-# A bed needs a processor and 4 GiB. The API servers get only the time that pods and cases leave: with more beds they
-# answer so late that agents lose their Leases.
+# A bed needs a processor and 4 GiB. With more beds the API servers answer so late that agents lose their Leases.
 most=$(awk -v processors="$(getconf _NPROCESSORS_ONLN)" \
   '/^MemTotal/ { beds = int($2 / 4 / 2 ^ 20); print beds < processors ? beds : processors }' /proc/meminfo)
 beds=$(grep -cE '::(shared|healthy|fresh)$' <<<"$names" || true)
@@ -101,10 +100,13 @@ if grep -q '::bare$' <<<"$names"; then
   bare_kubectl wait --for=condition=Established crd --all >/dev/null
 fi
 
-weigh -20
+weigh_cgroup "$cases_cgroup" 34
 report=$reports/kubernetes/junit.xml
 rm -f "$report"
 code=0
-run_and_keep "$state" "${tests[@]}" --test-threads "$beds" "$@" || code=1
+(
+  echo "$BASHPID" >"$(cpu_cgroup "$cases_cgroup")/cgroup.procs" &&
+    run_and_keep "$state" "${tests[@]}" --test-threads "$beds" "$@"
+) || code=1
 verdict tests kubernetes "$report" ${partial:+"$partial"} || code=1
 exit "$code"
