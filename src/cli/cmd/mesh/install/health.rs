@@ -98,8 +98,26 @@ impl Health {
         self.0.values().flat_map(|(_, all)| all).filter(|status| !inactive(status))
     }
 
-    /// The first federation that has its quorum only through this site, because voters of other sites are missing.
+    /// Whether the agent of a site runs, and every other one that answers fails to connect to its planned address.
+    fn admits_nobody(&self, site: &str, sites: &[Site]) -> bool {
+        let Some(site) = sites.iter().find(|one| one.name() == site) else { return false };
+        let fails = |from: &Site| {
+            matches!(self.fault(from, site), Some((_, true)))
+                && self.peer(from, site).is_some_and(|link| link.problem.is_some())
+        };
+        let mut others = sites
+            .iter()
+            .filter(|from| from.name() != site.name() && self.0.contains_key(from.name()))
+            .peekable();
+        others.peek().is_some() && others.all(fails)
+    }
+
+    /// The first federation that has its quorum only through the gateway of this site, because voters of other sites are
+    /// missing. None has if that gateway admits nobody: it may be why they are missed.
     pub(super) fn depending_on(&self, site: &str, sites: &[Site]) -> Option<String> {
+        if self.admits_nobody(site, sites) {
+            return None;
+        }
         let seen =
             self.0.iter().filter(|(from, _)| !self.is_missed(from, sites)).flat_map(|(_, (_, all))| all);
         seen.filter(|status| !inactive(status) && has_quorum(status)).find_map(|status| {

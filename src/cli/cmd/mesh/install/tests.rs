@@ -328,3 +328,38 @@ fn a_gateway_is_not_replaced_while_an_etcd_depends_on_its_cluster() {
     assert_eq!(without("none"), [(false, false); 2]);
     assert_eq!(without("west"), [(true, false), (false, true)]);
 }
+
+/// The voter that is missed may be missed because of that gateway.
+#[test]
+fn a_gateway_that_admits_nobody_is_replaced_although_a_voter_is_missed() {
+    use quorate_core::report::{PeerReport, SiteReport};
+    let names = ["east", "west", "north"];
+    let sites = planned(names.map(new).into(), &[]).unwrap();
+    let waits = |answering: &[&str], refused: &[&str]| {
+        let report = |from: &&str| {
+            let peer = |name: &str| PeerReport {
+                name: name.to_owned(),
+                endpoint: format!("{name}.test:8443"),
+                trusted: true,
+                problem: (name == "east" && refused.contains(from)).then(|| "refused".to_owned()),
+                ..PeerReport::default()
+            };
+            let status = crate::cmd::status::tests::fixture(|status| {
+                for member in status.members.iter_mut().filter(|member| member.site == "west") {
+                    (member.state, status.arithmetic.alive) = ("unknown".to_owned(), 2);
+                }
+            });
+            let peers = names.into_iter().filter(|name| name != from).map(peer).collect();
+            ((*from).to_owned(), (SiteReport { peers, ..SiteReport::default() }, vec![status]))
+        };
+        health::Health(answering.iter().map(report).collect()).depending_on("east", &sites).is_some()
+    };
+    assert!(!waits(&names, &["west", "north"]));
+    assert!(!waits(&["east", "north"], &["north"]));
+    assert!(waits(&names, &[]) && waits(&names, &["west"]), "north gets in");
+    assert!(
+        waits(&["west", "north"], &["west", "north"]),
+        "the agent may be down behind a gateway that works"
+    );
+    assert!(waits(&["east"], &[]), "nobody says that it is refused");
+}
