@@ -93,7 +93,7 @@ impl Case {
         Self::new(name, Needs::Shared, body)
     }
 
-    /// It measures, so no other case runs beside it.
+    /// It measures, or needs two processors, so no other case runs beside it.
     pub(crate) const fn alone(name: &'static str, body: Body) -> Self {
         Self::new(name, Needs::Alone, body)
     }

@@ -20,7 +20,8 @@ const HEALTHY: &str = "QUORATE: 3 of 3 voters alive";
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
     Case::shared("how_to::every_command_works_as_documented", installation),
-    Case::shared("how_to::daily_work", daily_work),
+    // Its five voters need two processors.
+    Case::alone("how_to::daily_work", daily_work),
     Case::shared("how_to::upgrade_and_rotation", upgrade_and_rotation),
     Case::shared("how_to::runbooks", runbooks).etcd_clusters(2),
     Case::shared("how_to::adoption", adoption),

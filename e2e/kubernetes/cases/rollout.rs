@@ -17,11 +17,11 @@ const SOON: Duration = Duration::from_mins(5);
 /// How long a load balancer takes to learn a target.
 const LATE: Duration = Duration::from_mins(1);
 
-/// The cases.
+/// The cases. Beside another one, writes would wait for a processor for longer than their deadline.
 pub(crate) const CASES: &[Case] = &[
-    Case::shared("rollout::of_the_gateways_of_0_3_waits_for_late_load_balancers", late),
-    Case::shared("rollout::members_of_0_3_and_of_today_are_one_etcd_in_both_directions", mixed),
-    Case::shared("rollout::stops_at_the_first_fault_and_follows_another_address", stops),
+    Case::alone("rollout::of_the_gateways_of_0_3_waits_for_late_load_balancers", late),
+    Case::alone("rollout::members_of_0_3_and_of_today_are_one_etcd_in_both_directions", mixed),
+    Case::alone("rollout::stops_at_the_first_fault_and_follows_another_address", stops),
 ];
 
 fn late(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
@@ -130,8 +130,18 @@ fn stops(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
                 .await?;
             balancer::readdress(west, &spare).await
         };
-        let flags = ["--set", "mesh.peerCIDRs=[]", "--set", "mesh.gateway.service.annotations.scheme=public"];
-        let (repaired, ()) = tokio::try_join!(mesh::install_command(&reversed, &flags), replace)?;
+        let flags = [
+            "--set",
+            "mesh.peerCIDRs=[]",
+            "--set",
+            "mesh.gateway.service.annotations.scheme=public",
+            "--timeout",
+            "300",
+        ];
+        // If the command does not get to west, its own error says why.
+        let (repaired, replaced) = tokio::join!(mesh::install_command(&reversed, &flags), replace);
+        let repaired = repaired?;
+        replaced?;
         ensure!(repaired["clusters"][1]["endpoint"] == format!("{spare}:{GATEWAY_PORT}"), "{repaired}");
         mesh::until_settled(&clusters, MAIN, 3, SOON).await?;
         ensure!(writes.fewest() >= 2, "only {} voters have had a leader at one time", writes.fewest());

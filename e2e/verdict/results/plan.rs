@@ -33,8 +33,8 @@ pub(crate) fn selected<'a>(list: &'a [String], names: &[String], load: bool) -> 
 
 /// How much longer a case makes its batch, s.
 fn cost(case: &str, records: &Records) -> u64 {
-    let alone = ["::alone", "::go_on_", "::an_api_server_is_away", "::rollout::", "::daily_work::", "::load"];
-    let is_alone = alone.iter().any(|part| case.contains(part));
+    let is_alone =
+        ["::alone", "::go_on_", "::an_api_server_is_away", "::load"].iter().any(|part| case.contains(part));
     let (guess, at_once) = match case::group(case) {
         MACHINES => (60, 3),
         KUBERNETES => (150, if is_alone { 1 } else { 2 }),
