@@ -99,7 +99,7 @@ impl Health {
     }
 
     /// Whether the agent of a site runs, and every other one that answers fails to connect to its planned address.
-    fn admits_nobody(&self, site: &str, sites: &[Site]) -> bool {
+    fn admits_no_site(&self, site: &str, sites: &[Site]) -> bool {
         let Some(site) = sites.iter().find(|one| one.name() == site) else { return false };
         let fails = |from: &Site| {
             matches!(self.fault(from, site), Some((_, true)))
@@ -113,9 +113,9 @@ impl Health {
     }
 
     /// The first federation that has its quorum only through the gateway of this site, because voters of other sites are
-    /// missing. None has if that gateway admits nobody: it may be why they are missed.
+    /// missing. None has if that gateway admits no site: it may be why they are missed.
     pub(super) fn depending_on(&self, site: &str, sites: &[Site]) -> Option<String> {
-        if self.admits_nobody(site, sites) {
+        if self.admits_no_site(site, sites) {
             return None;
         }
         let seen =

@@ -331,7 +331,7 @@ fn a_gateway_is_not_replaced_while_an_etcd_depends_on_its_cluster() {
 
 /// The voter that is missed may be missed because of that gateway.
 #[test]
-fn a_gateway_that_admits_nobody_is_replaced_although_a_voter_is_missed() {
+fn a_gateway_that_admits_no_site_is_replaced_although_a_voter_is_missed() {
     use quorate_core::report::{PeerReport, SiteReport};
     let names = ["east", "west", "north"];
     let sites = planned(names.map(new).into(), &[]).unwrap();
@@ -361,5 +361,5 @@ fn a_gateway_that_admits_nobody_is_replaced_although_a_voter_is_missed() {
         waits(&["west", "north"], &["west", "north"]),
         "the agent may be down behind a gateway that works"
     );
-    assert!(waits(&["east"], &[]), "nobody says that it is refused");
+    assert!(waits(&["east"], &[]), "no agent says that it is refused");
 }
