@@ -9,6 +9,32 @@ use crate::reason::{Code, Reason};
 /// A refused agent tries again within this time, ms.
 const REMEMBERED_MS: u64 = 15_000;
 
+/// How long an agent waits at its start for peers that neither accept nor refuse it, ms. A connection fails sooner.
+const GREETING_MS: u64 = 6_000;
+/// An agent that has not run for this long has stalled, ms.
+const STALL_MS: u64 = 2_000;
+
+/// What has come of the call with which an agent greets a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Greeting {
+    /// Nothing yet.
+    Pending,
+    /// The peer accepts this agent.
+    Accepted,
+    /// The peer accepts another agent of this site.
+    Refused,
+    /// The peer was not reached.
+    Failed,
+}
+
+/// Whether an agent may start its members. It has been running for `ran_ms` of the `elapsed_ms` since its greetings.
+/// A stall lets its calls time out, so their failures then say nothing about the peers.
+pub fn may_start(greetings: &[Greeting], ran_ms: u64, elapsed_ms: u64) -> bool {
+    let has_stalled = elapsed_ms.saturating_sub(ran_ms) >= STALL_MS;
+    let is_over = ran_ms >= GREETING_MS || !has_stalled && !greetings.contains(&Greeting::Pending);
+    greetings.contains(&Greeting::Accepted) || is_over && !greetings.contains(&Greeting::Refused)
+}
+
 /// One running agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Boot {
@@ -120,6 +146,23 @@ mod tests {
         assert!(!boots.admits(&boot(2), 2 * REMEMBERED_MS) && boots.admits(&boot(3), 2 * REMEMBERED_MS));
         boots.answered(vec![2]);
         assert!(boots.admits(&boot(2), 2 * REMEMBERED_MS));
+    }
+
+    #[test]
+    fn an_agent_starts_once_it_is_accepted_or_no_peer_is_reached() {
+        use Greeting::{Accepted, Failed, Pending, Refused};
+        assert!(may_start(&[], 0, 0) && may_start(&[Failed, Failed], 20, 20));
+        assert!(may_start(&[Pending, Refused, Accepted], 20, 60_000));
+        assert!(!may_start(&[Failed, Refused], 20, 20) && !may_start(&[Failed, Refused], 60_000, 60_000));
+        assert!(may_start(&[Failed, Pending], GREETING_MS, GREETING_MS));
+    }
+
+    #[test]
+    fn a_slow_start_is_not_taken_for_silent_peers() {
+        use Greeting::{Failed, Pending};
+        assert!(!may_start(&[Failed, Pending], 3_000, 3_000), "the peer may be slow");
+        assert!(!may_start(&[Pending], 20, 60_000) && !may_start(&[Failed], 20, 20 + STALL_MS));
+        assert!(may_start(&[Failed], GREETING_MS, 60_000));
     }
 
     #[test]

@@ -4,18 +4,17 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use quorate_api::peer::Envelope;
-use quorate_core::boots::{Boot, Boots};
+use quorate_core::boots::{Boot, Boots, Greeting, may_start};
 use quorate_core::id::SiteName;
 use quorate_core::reason::{Code, Reason};
-use quorate_link::clock::Clock;
 
 use super::envelope::Refusal;
 use super::{FederationPeers, Mesh};
 
 const REFUSAL: &str = Code::DuplicateAgent.name();
-/// How long an agent waits at its start for peers that neither accept nor refuse it.
-const GREETING: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A refusal is reported after this time, ms. Until then it may be due to the stream of this agent's predecessor.
+const REPORT_AFTER_MS: u64 = 2_000;
+const POLL_INTERVAL_MS: u64 = 20;
 
 impl Mesh {
     pub(super) fn boots<T>(&self, site: &SiteName, change: impl FnOnce(&mut Boots) -> T) -> T {
@@ -36,19 +35,30 @@ impl Mesh {
 
     /// Waits until some peer has accepted this agent, or none refuses it. `report` gets a peer that does.
     pub(crate) async fn accepted(&self, mut report: impl FnMut(&SiteName)) {
-        let began = Clock::start();
+        let (began, mut ran_ms) = (self.clock.now_ms(), 0);
         loop {
-            let peers: Vec<_> =
-                self.peers().into_iter().map(|site| (self.contacts.report(&site), site)).collect();
-            let refuses = peers.iter().find(|(peer, _)| peer.problem.as_deref() == Some(REFUSAL));
-            let is_over = began.elapsed() > GREETING || peers.iter().all(|(peer, _)| peer.problem.is_some());
-            if peers.iter().any(|(peer, _)| peer.version.is_some()) || is_over && refuses.is_none() {
+            let peers = self.peers();
+            let greetings: Vec<_> = peers.iter().map(|peer| self.greeting(peer)).collect();
+            if may_start(&greetings, ran_ms, self.clock.now_ms().saturating_sub(began)) {
                 return;
             }
-            if let Some((_, site)) = refuses.filter(|_| began.elapsed() > GREETING) {
-                report(site);
+            let refuses = peers.iter().zip(greetings).find(|(_, greeting)| *greeting == Greeting::Refused);
+            if let Some((peer, _)) = refuses.filter(|_| ran_ms > REPORT_AFTER_MS) {
+                report(peer);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+            // The clock goes on while this process stalls, and the number of polls does not.
+            ran_ms += POLL_INTERVAL_MS;
+        }
+    }
+
+    fn greeting(&self, peer: &SiteName) -> Greeting {
+        let contact = self.contacts.report(peer);
+        match (contact.version, contact.problem.as_deref()) {
+            (Some(_), _) => Greeting::Accepted,
+            (None, Some(REFUSAL)) => Greeting::Refused,
+            (None, Some(_)) => Greeting::Failed,
+            (None, None) => Greeting::Pending,
         }
     }
 }
