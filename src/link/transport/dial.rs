@@ -91,6 +91,14 @@ pub fn failure(status: &tonic::Status) -> String {
     }
 }
 
+/// Whether a text of [`failure`], also of a released agent, says that nothing has answered in TLS at the address.
+pub fn is_unanswered(failure: &str) -> bool {
+    let is_closed = failure.ends_with(": tls handshake eof") || failure.contains(" (os error ");
+    failure.starts_with("cannot connect to ")
+        || failure.contains(" did not finish a connection within ")
+        || failure.starts_with("no TLS session with ") && is_closed
+}
+
 /// The reason for a call that has failed because the server has CA roots that are not trusted here.
 pub fn untrusted(status: &tonic::Status) -> Option<Code> {
     causes(status).find_map(|cause| match cause.downcast_ref()? {

@@ -447,3 +447,23 @@ async fn addresses_are_checked() {
     let error = PeerClient::new(channel).hello(HelloRequest::default()).await.unwrap_err();
     assert!(text(&error).contains("cannot connect to 127.0.0.1:1"), "{}", text(&error));
 }
+
+#[tokio::test]
+async fn only_a_closed_or_silent_port_is_unanswered() {
+    let east = Site::new("east");
+    let failure = async |address: &str| {
+        dial::failure(&hello(address, &east.store(), Identity::agent("west")).await.unwrap_err())
+    };
+    let timeout = DialError::Timeout { address: "east:1".to_owned() };
+    let mut unanswered = vec![timeout.to_string(), failure("127.0.0.1:1").await];
+    // A socket that is closed with unread data resets the connection.
+    for bytes in [1, 16 << 10] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let close = async { listener.accept().await.unwrap().0.read(&mut vec![0; bytes]).await.unwrap() };
+        unanswered.push(tokio::join!(failure(&address), close).0);
+    }
+    assert!(unanswered.iter().all(|text| dial::is_unanswered(text)), "{unanswered:?}");
+    let other = failure(&Server::mesh(&east).await.address).await;
+    assert!(other.starts_with("no TLS session") && !dial::is_unanswered(&other), "{other}");
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::condition::Status;
 use quorate_core::federation::view::REACHABLE_MS;
 use quorate_core::report::{PeerReport, SiteReport};
+use quorate_link::transport::dial::is_unanswered;
 
 use super::site::Site;
 use crate::cmd::mesh::cluster::{items, text};
@@ -99,11 +100,12 @@ impl Health {
     }
 
     /// Whether the agent of a site runs, and every other one that answers fails to connect to its planned address.
+    /// A rejected certificate or call has passed the gateway.
     fn admits_no_site(&self, site: &str, sites: &[Site]) -> bool {
         let Some(site) = sites.iter().find(|one| one.name() == site) else { return false };
         let fails = |from: &Site| {
             matches!(self.fault(from, site), Some((_, true)))
-                && self.peer(from, site).is_some_and(|link| link.problem.is_some())
+                && self.peer(from, site).and_then(|link| link.problem.as_deref()).is_some_and(is_unanswered)
         };
         let mut others = sites
             .iter()

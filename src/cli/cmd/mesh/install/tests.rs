@@ -335,13 +335,13 @@ fn a_gateway_that_admits_no_site_is_replaced_although_a_voter_is_missed() {
     use quorate_core::report::{PeerReport, SiteReport};
     let names = ["east", "west", "north"];
     let sites = planned(names.map(new).into(), &[]).unwrap();
-    let waits = |answering: &[&str], refused: &[&str]| {
+    let waits_after = |problem: &str, answering: &[&str], refused: &[&str]| {
         let report = |from: &&str| {
             let peer = |name: &str| PeerReport {
                 name: name.to_owned(),
                 endpoint: format!("{name}.test:8443"),
                 trusted: true,
-                problem: (name == "east" && refused.contains(from)).then(|| "refused".to_owned()),
+                problem: (name == "east" && refused.contains(from)).then(|| problem.to_owned()),
                 ..PeerReport::default()
             };
             let status = crate::cmd::status::tests::fixture(|status| {
@@ -353,6 +353,13 @@ fn a_gateway_that_admits_no_site_is_replaced_although_a_voter_is_missed() {
             ((*from).to_owned(), (SiteReport { peers, ..SiteReport::default() }, vec![status]))
         };
         health::Health(answering.iter().map(report).collect()).depending_on("east", &sites).is_some()
+    };
+    for answer in ["no TLS session with east.test:8443: invalid peer certificate: Expired", "DuplicateAgent"]
+    {
+        assert!(waits_after(answer, &names, &["west", "north"]), "{answer}");
+    }
+    let waits = |answering: &[&str], refused: &[&str]| {
+        waits_after("no TLS session with east.test:8443: tls handshake eof", answering, refused)
     };
     assert!(!waits(&names, &["west", "north"]));
     assert!(!waits(&["east", "north"], &["north"]));
