@@ -724,7 +724,11 @@ impl fmt::Display for Reason {
         write!(f, "{}: ", self.code.name())?;
         let member = self.member.map_or_else(|| "(not known)".to_owned(), |m| m.to_string());
         let site = self.site.as_ref().map_or_else(|| "(not known)".to_owned(), ToString::to_string);
-        let text = self.code.template();
+        let mut text = self.code.template().to_owned();
+        // An agent that has never sent a message has no age.
+        if self.code == Code::PeerUnreachable && self.have == 0 {
+            text = text.replace("for {have} ms", "yet");
+        }
         let text = text.replace("{member}", &member).replace("{site}", &site);
         let text = text.replace("{have}", &self.have.to_string()).replace("{need}", &self.need.to_string());
         // Last, since the place may contain any text.

@@ -107,6 +107,7 @@ pub(crate) mod tests {
         view.members[2].liveness = Liveness::Unknown(Code::MemberUnresponsive);
         assert_eq!(unmanaged(&view).unwrap().code, Code::MemberUnresponsive);
         view.sites[2].age_ms = None;
-        assert_eq!(unmanaged(&view).unwrap().code, Code::PeerUnreachable);
+        let text = unmanaged(&view).unwrap().to_string();
+        assert_eq!(text, "PeerUnreachable: no message from the agent of site c yet");
     }
 }
