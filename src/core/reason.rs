@@ -449,7 +449,7 @@ codes! {
         "upgrade quorate at all sites, which needs no pause; or accept the pause, with the spec.override that quorate plan prints";
     /// The agent that answers at the address of a site has other CA roots than the trusted ones, as after a reinstallation.
     RootsDiffer, Some(Rule::I21), "the agent that answers as site {site} has other CA roots than those that are trusted here",
-        "if the site was installed again, accept its new roots: quorate mesh connect --replace SITE, on machines mesh invite --replace SITE";
+        "if the site was installed again, accept its new roots: quorate mesh connect --replace SITE, on machines mesh invite --replace SITE; accept no older copy of its pki after a theft";
     /// The agent of a site answers, and the two sites have not exchanged their CA roots.
     SiteUntrusted, Some(Rule::I21), "the agent of site {site} answers, but none of its CA roots is trusted here",
         "exchange the roots: quorate mesh connect, on machines quorate mesh invite and accept";
@@ -548,12 +548,12 @@ codes! {
         "correct the spec, or add the site: quorate mesh add, on machines `peers` in the configuration and quorate mesh invite";
     /// A member is starting.
     Starting, None, "member {member} at site {site} is starting",
-        "wait";
+        "wait; a member that hangs with a new version or setting goes back after ten minutes, or soon after the spec does";
     /// etcd is started again and again, and exits each time. The member is not replaced for that, unless its database is damaged.
     EtcdExits, Some(Rule::I21), "etcd at site {site} keeps exiting: {place}",
         "repair what the message names; the start is retried, and etcd.log of that member has more";
-    /// A member has exited with the version or the settings of the spec, and has gone back to those that last served.
-    OptionsRejected, Some(Rule::I21), "etcd of member {member} at site {site} exits with the version or settings of the spec: {place}",
+    /// A member has exited or hung with the version or the settings of the spec, and has gone back to those that last served.
+    OptionsRejected, Some(Rule::I21), "etcd of member {member} at site {site} fails with the version or settings of the spec: {place}",
         "correct spec.etcd or spec.version in every cluster; if the cause is on the host, repair it and change the spec once, for example back and forth";
     /// The process or the supervisor of a member does not answer, although its agent does.
     MemberUnresponsive, Some(Rule::I21), "member {member} at site {site} does not answer its agent",

@@ -1,5 +1,5 @@
 //! The options that last served (docs/internals/rules.md). New members and seeds start with them, and a member whose etcd
-//! keeps exiting after a change goes back to them. Pure.
+//! keeps exiting or hangs after a change goes back to them. Pure.
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
@@ -11,13 +11,18 @@ use crate::id::{Digest, MemberId};
 use crate::reason::{Code, Reason};
 use crate::restart::{space, upgrade};
 
+/// A change whose first voter has not come up after this time counts as rejected.
+pub const TRIAL_MS: u64 = 600_000;
+/// The same once the operator has taken the change back.
+const WITHDRAWN_MS: u64 = 30_000;
+
 /// Part of a site's record while its voters have not proven the effective options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Served {
     /// The options with which a voter was last seen alive.
     pub options: EtcdOptions,
-    /// The spec with whose options a local member has exited.
+    /// The spec with whose options a local member has exited, or has not come up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<(Digest, Rejected)>,
 }
@@ -105,7 +110,23 @@ pub fn for_stopped_voter(
     beside.unwrap_or_else(|| for_lone_member(served, &desired.options))
 }
 
-/// A local member whose etcd keeps exiting.
+/// Whether a voter that has not answered since its start has failed with the options that it `tried`. `declared` are those
+/// of the local spec, which does not become effective while a single voter is down.
+pub fn hangs(
+    served: &EtcdOptions,
+    tried: &EtcdOptions,
+    declared: Option<&EtcdOptions>,
+    silent_ms: u64,
+) -> bool {
+    let is_withdrawn = declared.is_some_and(|declared| {
+        ![&served.version, &declared.version].contains(&&tried.version)
+            || ![&served.flags, &declared.flags].contains(&&tried.flags)
+            || ![served.quota_bytes, declared.quota_bytes].contains(&tried.quota_bytes)
+    });
+    common(tried) != *served && silent_ms >= if is_withdrawn { WITHDRAWN_MS } else { TRIAL_MS }
+}
+
+/// A local member whose etcd keeps exiting, or hangs.
 #[derive(Debug, Clone, Copy)]
 pub struct Failing<'a> {
     /// Its id.

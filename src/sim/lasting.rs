@@ -107,6 +107,14 @@ impl World {
         (setup.broken_etcd == Some(&options.version)).then_some("exec format error")
     }
 
+    /// Whether the etcd of a volume never answers with the options of its grant.
+    pub(crate) fn hangs_at_start(&self, s: usize, v: usize) -> bool {
+        let site = &self.sites[s];
+        site.setup.hangs_with.zip(site.volumes[v].grant.as_ref()).is_some_and(|(cause, grant)| {
+            grant.settings.version == cause || grant.settings.flags.iter().any(|flag| flag == cause)
+        })
+    }
+
     /// Checks the options of an etcd that starts: a quota that its database exceeds was refused, and stops all writes.
     pub(crate) fn judge_options(&mut self, s: usize, options: &EtcdOptions) {
         if options.quota_bytes < self.setup.data {

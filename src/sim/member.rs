@@ -64,6 +64,10 @@ impl World {
         if matches!(volume.process, Process::Quarantined(_)) {
             return;
         }
+        let is_started = volume.running.as_ref() == volume.grant.as_ref().map(|grant| &grant.settings);
+        if volume.process == Process::Starting && is_started && self.hangs_at_start(s, v) {
+            return;
+        }
         if self.lacks_image(s, v) {
             return self.schedule(RESTART_MS, Event::Supervise(s, v));
         }
@@ -205,6 +209,11 @@ impl World {
             return self.etcd_ended(s, v);
         }
         self.judge_options(s, &options);
+        if self.hangs_at_start(s, v) {
+            let volume = &mut self.sites[s].volumes[v];
+            (volume.process, volume.running) = (Process::Starting, Some(options));
+            return volume.starts += 1;
+        }
         self.note(|| format!("etcd of volume {v} starts"), Some(s));
         // There is nothing with which the data of a seed could be compared.
         let fresh = at > 0 && self.fresh_storage_fault(s);

@@ -82,6 +82,8 @@ pub struct SiteSetup {
     pub lacks_etcd: bool,
     /// The version that exits at its start here.
     pub broken_etcd: Option<&'static str>,
+    /// The version or the flag with which etcd never answers here.
+    pub hangs_with: Option<&'static str>,
     /// The queue of rollouts, if it is shared with the etcds of other worlds.
     pub rollouts: Option<quorate_core::restart::rollout::queue::Rollouts>,
     /// The annotation `quorate.dev/wave`.

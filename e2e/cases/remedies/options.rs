@@ -12,7 +12,7 @@ use quorate_link::etcd::Refused;
 use crate::support::operator::{ONE, eventually, operate};
 use crate::support::planned::{apply, waits_for};
 use crate::support::remedy::{asks_to_change, printed, run_command};
-use crate::support::versions::{begin, install, own_programs, reach, running, want};
+use crate::support::versions::{begin, install, own_programs, program_that_hangs, reach, running, want};
 
 pub(super) const CASES: Cases = Cases::of(
     module_path!(),
@@ -20,6 +20,7 @@ pub(super) const CASES: Cases = Cases::of(
     &[
         Case::new("a_bad_flag_is_taken_back::by_the_only_voter", bad_flag_alone).gate(&[Minor::V3_6]),
         Case::new("a_bad_flag_is_taken_back::by_the_first_of_three", bad_flag),
+        Case::new("the_only_voter_hangs_until_its_flag_is_taken_back", hangs_alone).on(&[Minor::V3_6]),
         Case::new("a_new_member_does_not_get_a_refused_quota", refused_quota),
         Case::new("nospace_and_a_lost_disk_end_with_one_command", full_and_lost),
         Case::new("a_reverted_downgrade_is_cancelled", reverted_downgrade).on(&[Minor::V3_6]),
@@ -56,6 +57,22 @@ fn bad_flag_alone(minor: Minor) -> Result<Outcome> {
         operator.apply(&operator.spec_with(&[]))?;
         operator.all_serve().await?;
         operator.has(&[("before", 5), ("during", 5)]).await
+    })
+}
+
+fn hangs_alone(minor: Minor) -> Result<Outcome> {
+    operate(minor, &ONE, async |operator| {
+        own_programs(operator, minor)?;
+        install(operator, &ONE, &minor.to_string(), &program_that_hangs(operator, minor)?)?;
+        operator.raise(&[]).await?;
+        operator.fill("before", 5).await?;
+        operator.apply(&operator.spec_with(&["etcd: {flags: {max-wals: \"9\"}}"]))?;
+        operator.reports("QuorumLost").await?;
+        operator.kill_agents(&ONE).await?;
+        operator.apply(&operator.spec_with(&[]))?;
+        operator.start_all().await?;
+        operator.all_serve().await?;
+        operator.has(&[("before", 5)]).await
     })
 }
 

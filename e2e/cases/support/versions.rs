@@ -38,6 +38,22 @@ pub(crate) fn program_that_exits(sites: &Sites) -> Result<PathBuf> {
     Ok(folder)
 }
 
+/// A folder with an etcd that never answers if it is given `--max-wals=9`.
+pub(crate) fn program_that_hangs(sites: &Sites, minor: Minor) -> Result<PathBuf> {
+    let (folder, real) = (sites.folder().join("hanging"), etcd(minor)?);
+    std::fs::create_dir(&folder)?;
+    for tool in ["etcdctl", "etcdutl"] {
+        symlink(real.join(tool), folder.join(tool))?;
+    }
+    let script = format!(
+        "#!/bin/sh\ncase \"$*\" in *--max-wals=9*) exec sleep 600;; esac\nexec '{}' \"$@\"\n",
+        real.join("etcd").display()
+    );
+    std::fs::write(folder.join("etcd"), script)?;
+    std::fs::set_permissions(folder.join("etcd"), std::fs::Permissions::from_mode(0o755))?;
+    Ok(folder)
+}
+
 /// Gives each site a folder of its own for etcd's programs, with this minor. Call it before the agents start.
 pub(crate) fn own_programs(sites: &Sites, minor: Minor) -> Result<()> {
     for site in &sites.names {

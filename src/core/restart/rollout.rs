@@ -115,6 +115,25 @@ pub fn still_rejected(before: &Change, served: &EtcdOptions, wanted: &EtcdOption
     (before.stage == Stage::Rejected && !items.is_empty()).then_some(Change { items, stage: Stage::Rejected })
 }
 
+/// The change of an etcd without a quorum, whose view may lack the voters. `own` has the options of the local etcds that
+/// are started. Without any, only an agent that has seen the change `before` knows that it has not begun.
+pub fn without_quorum(
+    (served, wanted): (&EtcdOptions, &EtcdOptions),
+    own: &[&EtcdOptions],
+    before: Option<&Change>,
+    is_rejected: bool,
+) -> Option<Change> {
+    let items: BTreeSet<_> = differences(served, wanted).into_iter().collect();
+    let is_untouched =
+        (before.is_some() || !own.is_empty()) && own.iter().all(|own| differences(own, served).is_empty());
+    let stage = match (is_rejected, is_untouched) {
+        (true, _) => Stage::Rejected,
+        (false, true) => Stage::Waiting,
+        (false, false) => Stage::Starting,
+    };
+    (!items.is_empty()).then_some(Change { items, stage })
+}
+
 /// The change that is due. `desired` holds nothing back, and `has_place` says whether this site has admitted it.
 pub fn due(view: &View, desired: &Desired, has_place: bool) -> Option<Change> {
     let own = || view.voters().filter_map(|m| Some((m, m.options.as_ref()?)));

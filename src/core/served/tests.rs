@@ -200,3 +200,25 @@ fn ports_and_roots_belong_to_one_member() {
     let (old, site) = (case().old, "east".parse().unwrap());
     assert_eq!(common(&EtcdOptions { peer_ports: vec![1], trusts: vec![site], ..old.clone() }), old);
 }
+
+#[test]
+fn a_start_with_a_change_may_be_slow_until_the_change_is_taken_back() {
+    let old = case().old;
+    let changes: [fn(&mut EtcdOptions); 3] =
+        [|new| new.version = "3.7".into(), |new| new.flags.push("new=1".into()), |new| new.quota_bytes += 1];
+    let mut all = old.clone();
+    for change in changes {
+        change(&mut all);
+    }
+    let limit = |tried: &EtcdOptions, declared| {
+        let times = [WITHDRAWN_MS - 1, WITHDRAWN_MS, TRIAL_MS - 1, TRIAL_MS];
+        times.into_iter().find(|silent_ms| hangs(&old, tried, declared, *silent_ms))
+    };
+    for change in changes {
+        let mut tried = old.clone();
+        change(&mut tried);
+        let limits = [None, Some(&all), Some(&old)].map(|declared| limit(&tried, declared));
+        assert_eq!(limits, [TRIAL_MS, TRIAL_MS, WITHDRAWN_MS].map(Some), "{tried:?}");
+    }
+    assert_eq!(limit(&EtcdOptions { peer_ports: vec![1], ..old.clone() }, Some(&all)), None);
+}

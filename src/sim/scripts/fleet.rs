@@ -49,6 +49,20 @@ impl Fleet {
         fleet
     }
 
+    /// Single voters at east, of which the first is in this wave.
+    fn of_single_voters(count: usize, first_wave: u16) -> Self {
+        let one = |number| {
+            let mut play = Play::named(("etcd", &format!("etcd{number}")), &["east"], 0);
+            play.set("east").setup.wave = (number == 0).then_some(first_wave);
+            play.apply(&["east"], &single());
+            play
+        };
+        let mut fleet = Self { etcds: (0..count).map(one).collect(), limits: Limits::default() };
+        fleet.restart("east");
+        fleet.until(200, |all| all.iter().all(|play| play.settled(1)));
+        fleet
+    }
+
     /// Restarts the agent of a site, which forgets its queue.
     fn restart(&mut self, name: &str) {
         let rollouts = Rollouts::new(site(name), self.limits.clone(), self.etcds[0].0.now);
@@ -62,7 +76,7 @@ impl Fleet {
         for play in &mut self.etcds[etcds] {
             let mut spec = json!(play.at("east").cr.as_ref().unwrap().spec);
             spec[field] = value.clone();
-            play.apply(&THREE, &spec);
+            play.apply(&THREE[..play.0.sites.len()], &spec);
         }
     }
 
@@ -158,6 +172,41 @@ fn two_etcds_go_back_and_the_others_stay_untouched() {
         fleet.change(0..8, field, &back);
         fleet.until(120, |all| all.iter().all(|play| play.settled(3) && play.reason("east").is_none()));
     }
+}
+
+#[test]
+fn etcds_that_hang_with_a_change_hold_up_the_others_across_a_restart_of_the_agent() {
+    for (voters, first_wave, tried) in [(1, 0, 1), (1, 1, 2), (3, 1, 2)] {
+        let mut fleet = match voters {
+            1 => Fleet::of_single_voters(4, first_wave),
+            _ => Fleet::of(&["etcd"; 4], Limits::default(), false),
+        };
+        let sites = fleet.etcds.iter_mut().flat_map(|play| &mut play.0.sites);
+        sites.for_each(|site| site.setup.hangs_with = Some(NEW));
+        fleet.upgrade();
+        let touched = |all: &[Play]| all.iter().filter(|play| !play.restarts().is_empty()).count();
+        fleet.until(180, |all| touched(all) == tried);
+        fleet.run(60, |_| false);
+        for name in &THREE[..voters] {
+            fleet.restart(name);
+        }
+        assert!(!fleet.run(800, |all| touched(all) > tried), "{voters}: {:#?}", fleet.decisions());
+        let counts = [Code::OptionsRejected, Code::RolloutHalted].map(|code| fleet.count("east", code));
+        assert_eq!(counts, [tried, 4 - tried], "{voters}: {:#?}", fleet.decisions());
+        assert!(fleet.etcds.iter().all(|play| versions(play) == vec![OLD; voters]));
+    }
+}
+
+#[test]
+fn an_etcd_that_is_down_before_its_change_holds_up_higher_waves_and_halts_none() {
+    let mut fleet = Fleet::of_single_voters(2, 0);
+    fleet.upgrade();
+    fleet.until(20, |all| all[0].status("east").update().is_some());
+    fleet.etcds[0].end("east", Process::Unknown);
+    assert!(!fleet.run(700, |all| !all[1].restarts().is_empty()), "{:#?}", fleet.decisions());
+    assert!(fleet.decisions()[1].ends_with("etcd/etcd0 of wave 0 goes first"), "{:#?}", fleet.decisions());
+    fleet.etcds[0].returns("east");
+    fleet.until(180, |all| all.iter().all(|play| versions(play) == [NEW]));
 }
 
 #[test]

@@ -180,6 +180,29 @@ fn a_member_that_exits_with_a_new_flag_goes_back_and_no_other_one_gets_it() {
 }
 
 #[test]
+fn a_member_that_hangs_with_a_change_goes_back_soon_after_the_spec() {
+    let causes =
+        [("etcd", json!({"flags": {"max-wals": "9"}}), "max-wals=9"), ("version", json!("3.6.17"), "3.6.17")];
+    for (sites, spec) in [(THREE.as_slice(), over(&THREE)), (&["east"], single())] {
+        for ((field, value, cause), images) in causes.iter().flat_map(|one| [(one, false), (one, true)]) {
+            let (mut play, mut changed) = (Play::of(sites), spec.clone());
+            play.0.setup.images = images;
+            play.apply(sites, &spec);
+            play.settle(sites.len(), 60);
+            play.0.sites.iter_mut().for_each(|site| site.setup.hangs_with = Some(cause));
+            changed[field] = value.clone();
+            play.apply(sites, &changed);
+            let is_down = |p: &Play| p.status("east").arithmetic.alive < sites.len();
+            play.until(90, is_down);
+            // It may only be slow.
+            play.keeps(300, is_down);
+            play.apply(sites, &spec);
+            play.until(60, |p| p.settled(sites.len()) && p.reason("east").is_none());
+        }
+    }
+}
+
+#[test]
 fn a_crash_loop_is_reported_with_its_line_and_ends_with_a_corrected_spec() {
     let (mut play, mut spec) = (Play::of(&THREE), over(&THREE));
     spec["etcd"] = json!({"flags": {"auth-token": "jwt,priv-key=/key"}});

@@ -39,7 +39,7 @@ impl Rolling {
 impl Controller {
     /// Follows the change that is due. `seen` is none while the federation is at rest, and holds nothing back.
     pub(crate) fn follow_rollout(&mut self, seen: Option<(&View, &Desired)>) {
-        let (now, rolling) = (self.now, &mut self.rolling);
+        let (now, is_rejected, rolling) = (self.now, self.rejected().is_some(), &mut self.rolling);
         rolling.admitted.take_if(|admitted| {
             seen.is_none_or(|(view, desired)| {
                 *admitted != desired.generation || rollout::gives_place_back(view, desired)
@@ -55,10 +55,18 @@ impl Controller {
             let (served, (_, desired)) = self.record.served.as_ref().zip(seen)?;
             rollout::still_rejected(before.as_ref()?, &served.options, &desired.options)
         };
+        let without_quorum = || {
+            let served = self.record.served.as_ref().filter(|_| !hibernates)?;
+            let (_, desired) = seen.filter(|(view, _)| !view.has_quorum())?;
+            let own: Vec<_> =
+                self.facts.reports.iter().filter_map(|report| report.options.as_ref()).collect();
+            rollout::without_quorum((&served.options, &desired.options), &own, before.as_ref(), is_rejected)
+        };
         rolling.change = if hibernates && before.as_ref().is_some_and(|one| one.stage == Stage::Rejected) {
             rejected()
         } else {
-            due.or_else(|| before.filter(|one| is_unsure && one.stage.has_begun()))
+            due.or_else(|| before.clone().filter(|one| is_unsure && one.stage.has_begun()))
+                .or_else(without_quorum)
         };
         rolling.admitted.take_if(|_| rolling.change.is_none());
         let wave = self.local_spec.as_ref().map_or(DEFAULT_WAVE, |own| own.wave);

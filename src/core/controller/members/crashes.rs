@@ -1,7 +1,7 @@
-//! Notices local etcds that keep exiting, keeps the options that last served, and goes back to them as
+//! Notices local etcds that keep exiting or hang, keeps the options that last served, and goes back to them as
 //! [`crate::served`] decides.
 
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
 use crate::controller::Controller;
 use crate::controller::durable::Change;
@@ -29,6 +29,8 @@ pub(crate) struct Starts {
     options: Option<Box<EtcdOptions>>,
     /// The start that answers, and since when.
     running: Option<(u64, u64)>,
+    /// The start that does not answer yet, and since when.
+    starting: Option<(u64, u64)>,
     /// The number of the first start that has failed with these options.
     first_exit: Option<u64>,
     /// What etcd has logged as the cause, while it keeps exiting.
@@ -51,8 +53,12 @@ impl Starts {
         if report.options.is_some() && report.options.as_ref() != self.options.as_deref() {
             self.options = report.options.clone().map(Box::new);
         }
-        let before = self.running.filter(|(start, _)| *start == report.starts);
-        self.running = (report.process == Process::Running).then(|| before.unwrap_or((report.starts, now)));
+        let since = |before: Option<(u64, u64)>, process| {
+            let before = before.filter(|(start, _)| *start == report.starts);
+            (report.process == process).then(|| before.unwrap_or((report.starts, now)))
+        };
+        self.running = since(self.running, Process::Running);
+        self.starting = since(self.starting, Process::Starting);
         if self.proven(now) {
             (self.first_exit, self.fatal, self.joiners) = (None, None, None);
         }
@@ -95,6 +101,7 @@ impl Controller {
                     slot,
                     options: None,
                     running: None,
+                    starting: None,
                     first_exit: None,
                     fatal: None,
                     joiners: None,
@@ -111,7 +118,8 @@ impl Controller {
     /// A supervisor is sent these options: exits are counted from zero.
     pub(super) fn expect_start(&mut self, slot: &Slot, options: &EtcdOptions) {
         for starts in self.starts.iter_mut().filter(|starts| starts.slot == *slot) {
-            (starts.options, starts.first_exit) = (Some(Box::new(options.clone())), None);
+            (starts.options, starts.first_exit, starts.starting) =
+                (Some(Box::new(options.clone())), None, None);
         }
     }
 
@@ -174,20 +182,31 @@ impl Controller {
         (self.record.effective.as_ref()?.digest == *spec).then_some(rejected)
     }
 
-    /// Gives a local member that keeps exiting other options, with or without a leader. True if one is being handled.
+    /// Why the options of a local member count as failed, if they do.
+    fn failure(&self, starts: &Starts, report: &MemberReport) -> Option<SmolStr> {
+        if starts.loops(report) {
+            return starts.fatal.clone();
+        }
+        let silent_ms = self.now.saturating_sub(starts.starting?.1);
+        let votes = node::current(&self.record, &report.slot)?.state == IncarnationState::Voter;
+        let served = self.record.served.as_ref().filter(|_| votes && !self.defragments())?;
+        // After exits, the options that were taken back may be the only ones that start on the data.
+        let own = self.local_spec.as_ref().filter(|_| starts.fatal.is_none());
+        let declared = own.map(|own| node::options(&own.spec, None));
+        served::hangs(&served.options, report.options.as_ref()?, declared.as_ref(), silent_ms)
+            .then(|| format_smolstr!("it has not answered within {} s of its start", silent_ms / 1_000))
+    }
+
+    /// Gives a local member that fails other options, with or without a leader. True if one is being handled.
     pub(crate) fn try_other_options(&mut self, view: &View, desired: &Desired) -> bool {
         let attempt = |report: &MemberReport| {
-            let starts = self.starts_of(&report.slot).filter(|starts| starts.loops(report))?;
+            let starts = self.starts_of(&report.slot)?;
+            let line = self.failure(starts, report)?;
             let incarnation = node::current(&self.record, &report.slot).filter(|i| i.state.may_have_run())?;
             let (member, options) = (incarnation.member?, starts.options.as_deref());
             let failing = Failing { member, version: report.granted.as_ref()?, options };
             let attempt = served::attempt(view, desired, self.record.served.as_deref(), failing)?;
-            Some((
-                incarnation.clone(),
-                Rejected { member, line: starts.fatal.clone()? },
-                options.cloned(),
-                attempt,
-            ))
+            Some((incarnation.clone(), Rejected { member, line }, options.cloned(), attempt))
         };
         let Some((incarnation, rejected, tried, attempt)) = self.facts.reports.iter().find_map(attempt)
         else {

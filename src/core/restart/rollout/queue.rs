@@ -12,13 +12,12 @@ use smol_str::SmolStr;
 use super::{Change, Stage};
 use crate::id::{FederationKey, ObjectName, SiteName};
 use crate::reason::{Code, Reason};
+use crate::served::TRIAL_MS;
 
 /// The wave of an etcd without the annotation.
 pub const DEFAULT_WAVE: u16 = 1;
 /// A change holds its place for at most so long, so that one which never ends does not hold up other tenants.
 pub const PLACE_MS: u64 = 1_800_000;
-/// A change whose first voter has not come up after this time counts as rejected.
-pub const TRIAL_MS: u64 = 600_000;
 /// A voter has to be alive with a change for so long before more etcds try it.
 const PROOF_MS: u64 = 10_000;
 /// Within this time a new agent has seen all its etcds, and one commit has reached all that it changes or takes back.
@@ -212,7 +211,11 @@ impl Queue {
                 is_new || (follows && is_recent(entry.due_at)) || entry.halted_at.is_some_and(is_recent);
             let refusals = entry.items().filter_map(|item| self.permits(entry, item, &tallies).err());
             let refusal = refusals.min_by_key(|reason| reason.code != Code::RolloutHalted);
-            let refusal = refusal.or_else(|| (gathers || free == 0).then(|| self.waits()));
+            let pause =
+                || format!("it allows {} s for the same commit to reach its other etcds", GATHER_MS / 1_000);
+            let refusal = refusal
+                .or_else(|| (free == 0).then(|| self.waits()))
+                .or_else(|| gathers.then(|| self.waits().detail(pause())));
             if refusal.is_none() {
                 free -= 1;
                 entry

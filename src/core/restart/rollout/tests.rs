@@ -139,3 +139,19 @@ fn only_what_was_rejected_and_is_still_wanted_stays_rejected() {
     assert_eq!(still_rejected(&rejected, &served, &served), None);
     assert_eq!(still_rejected(&change(Stage::Waiting), &served, &wanted), None);
 }
+
+#[test]
+fn without_a_quorum_a_change_has_begun_unless_something_shows_that_it_has_not() {
+    let (served, wanted) = (three().1.options, flagged().1.options);
+    let seen = Change { items: differences(&served, &wanted).into_iter().collect(), stage: Stage::Ready };
+    let stage = |own: &[&EtcdOptions], before, is_rejected| {
+        without_quorum((&served, &wanted), own, before, is_rejected).unwrap().stage
+    };
+    assert_eq!([stage(&[&served], None, false), stage(&[], Some(&seen), false)], [Stage::Waiting; 2]);
+    assert_eq!(
+        [stage(&[], None, false), stage(&[&served, &wanted], Some(&seen), false)],
+        [Stage::Starting; 2]
+    );
+    assert_eq!(stage(&[&served], None, true), Stage::Rejected);
+    assert_eq!(without_quorum((&served, &served), &[], None, false), None);
+}

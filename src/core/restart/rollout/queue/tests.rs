@@ -81,8 +81,9 @@ fn the_brake_holds_the_same_change_of_the_same_tenant() {
     assert!(east.goes("b/1") && east.goes("a/4"));
     east.set(&["a/2"], 1, None);
     east.now += GATHER_MS - 1_000;
-    assert!(
-        east.ask("a/3").starts_with("RolloutWaits"),
+    assert_eq!(
+        east.ask("a/3"),
+        "RolloutWaits it allows 30 s for the same commit to reach its other etcds",
         "the commit that takes it back may reach this etcd last"
     );
     east.now += 1_000;
