@@ -24,6 +24,9 @@ use crate::host::{Accessor, Host, Opened, Site};
 use crate::metrics::Metrics;
 use crate::peers::Mesh;
 
+/// The part of the start-up after which every federation that has run here has its task.
+pub(crate) const RECORDS_READ: &str = "records are read";
+
 struct Running {
     handle: Handle,
     access: Accessor,
@@ -52,7 +55,7 @@ pub struct Registry {
 impl Registry {
     /// Starts no task yet.
     pub fn new(site: Site, host: Arc<dyn Host>, log: Recent) -> Arc<Self> {
-        let awaited = vec!["manifests are read".to_owned(), "records are read".to_owned()];
+        let awaited = vec!["manifests are read".to_owned(), RECORDS_READ.to_owned()];
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             site,

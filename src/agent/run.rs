@@ -37,7 +37,7 @@ use crate::metrics::Metrics;
 use crate::peers::directory::Directory;
 use crate::peers::{self, Mesh, endpoints};
 use crate::platform::Platform;
-use crate::registry::Registry;
+use crate::registry::{RECORDS_READ, Registry};
 use crate::rotation::Rotator;
 use crate::store::{self, SiteIdentity, StateFolder};
 
@@ -177,7 +177,7 @@ pub async fn run(options: Options, platform: Box<dyn Platform>, shutdown: Shutdo
         .for_each_concurrent(OPENED_AT_ONCE, async |key| drop(registry.federation(&key).await))
         .await;
     mesh.opening(false);
-    registry.done("records are read");
+    registry.done(RECORDS_READ);
     shutdown.spawn_until(rotator.run());
     expire_backups(&config, &shutdown);
     platform.start(site, Arc::clone(&registry));

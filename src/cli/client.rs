@@ -14,6 +14,7 @@ use quorate_core::backup::earlier::Leftover;
 use quorate_core::condition::Status;
 use quorate_core::id::Uid;
 use quorate_core::report::{FederationReport, SaveReport, SiteReport};
+use quorate_link::clock::Clock;
 use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 
@@ -24,6 +25,10 @@ use crate::pod::Pod;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Other agents are asked, and they dial.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
+/// An agent that starts may first wait six seconds for its peers.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+/// Interval between two questions to such an agent.
+const START_INTERVAL: Duration = Duration::from_millis(200);
 /// A thousand federations with all their members.
 const LIMIT: usize = 64 * 1024 * 1024;
 
@@ -187,13 +192,21 @@ impl Client {
     }
 
     async fn fetch(&self, path: &str, post: bool) -> Result<Option<Bytes>, Failure> {
-        let answer = tokio::time::timeout(self.deadline, self.exchange(path, post)).await;
-        let (code, body) = answer.map_err(|_| self.silent())??;
+        let clock = Clock::start();
+        let (code, body) = loop {
+            let answer = tokio::time::timeout(self.deadline, self.exchange(path, post)).await;
+            match answer.map_err(|_| self.silent())?? {
+                (503, _) if clock.elapsed() < START_TIMEOUT => tokio::time::sleep(START_INTERVAL).await,
+                answer => break answer,
+            }
+        };
         match code {
             200 => Ok(Some(body)),
             // 400: no federation can have such a name.
             400 | 404 => Ok(None),
             409 => Err(refused(&body)),
+            503 => Err(Failure::message(Exit::Timeout, problem(&body))
+                .hint("the agent's log shows what it waits for")),
             code => {
                 let text = String::from_utf8_lossy(&body).trim().to_owned();
                 Err(Failure::message(Exit::Bug, format!("the agent answered {code} to {path}: {text}")))
@@ -276,8 +289,12 @@ impl Client {
 
 /// The reason why the agent has refused a request.
 fn refused(body: &[u8]) -> Failure {
+    Failure::message(Exit::Unsafe, problem(body))
+}
+
+fn problem(body: &[u8]) -> String {
     let problem: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    Failure::message(Exit::Unsafe, problem["error"].as_str().unwrap_or_default().to_owned())
+    problem["error"].as_str().unwrap_or_default().to_owned()
 }
 
 /// The socket in a state folder.

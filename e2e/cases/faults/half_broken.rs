@@ -23,6 +23,8 @@ pub(super) const CASES: Cases = Cases::of(
         Case::new("the_agent_of_the_leader_is_frozen", frozen_agent).gate(&[Minor::V3_6]),
         Case::new("a_leader_whose_disk_hangs_is_restarted", stuck_leader).gate(&[Minor::V3_7]),
         Case::new("new_agents_restart_a_frozen_majority", frozen_majority).on(&[Minor::V3_6]),
+        Case::new("an_agent_that_starts_beside_frozen_ones_knows_its_etcd", start_beside_frozen)
+            .on(&[Minor::V3_6]),
         Case::new("a_frozen_supervisor_is_named", frozen_supervisor).on(&[Minor::V3_6]),
         Case::new("a_member_that_starts_slowly_is_not_restarted", slow_start).on(&[Minor::V3_6]),
         Case::new("the_leader_leaves_a_slow_disk_unless_all_are_slow", slow_disks),
@@ -79,6 +81,26 @@ async fn is_saved_at(sites: &Sites, site: &str) -> Result<()> {
         status.backup.revision >= Some(revision) && status.backup.sites.iter().any(|at| at == site)
     };
     until_at(sites, site, "a backup of what is written", holds).await
+}
+
+fn start_beside_frozen(minor: Minor) -> Result<Outcome> {
+    on_sites(minor, &THREE, |sites| async move {
+        sites.bootstrap(&sites.spec(&THREE, &[]), &THREE).await?;
+        let others: Vec<_> =
+            ["west", "north"].iter().flat_map(|site| sites.mesh.run.of(site, Kind::Agent)).collect();
+        for agent in &others {
+            agent.signal(Signal::STOP);
+        }
+        sites.kill_agents(&["east"]).await?;
+        sites.start("east").await?;
+        let first = printed(&sites, "east", &["status"]).await?;
+        ensure!(first.contains("demo/main") && !first.contains("NOT BOOTSTRAPPED"), "{first}");
+        for agent in &others {
+            agent.signal(Signal::CONT);
+        }
+        sites.settled(&THREE).await?;
+        Ok(Outcome::default())
+    })
 }
 
 fn frozen_agent(minor: Minor) -> Result<Outcome> {

@@ -14,7 +14,7 @@ use quorate_core::report::FederationReport;
 use serde::Serialize;
 
 use super::leftovers;
-use crate::registry::Registry;
+use crate::registry::{RECORDS_READ, Registry};
 
 /// The routes of the JSON API.
 pub fn router(registry: Arc<Registry>) -> Router {
@@ -55,9 +55,20 @@ fn key(namespace: &str, name: &str) -> Result<FederationKey, Box<Response>> {
     }
 }
 
+/// The answer of an agent that does not know all its federations yet. One that cannot start shows its problems instead.
+fn starting(registry: &Registry) -> Option<Response> {
+    let is_starting =
+        registry.awaited().iter().any(|one| one == RECORDS_READ) && registry.problems().is_empty();
+    is_starting.then(|| {
+        problem(StatusCode::SERVICE_UNAVAILABLE, "the agent is starting, and has not read its records yet")
+    })
+}
+
 fn find(registry: &Registry, key: &FederationKey) -> Result<Arc<Published>, Box<Response>> {
-    let missing = || Box::new(problem(StatusCode::NOT_FOUND, format!("no federation {key} at this site")));
-    registry.published(key).ok_or_else(missing)
+    // In this order, because the start may end between the two.
+    let starting = starting(registry);
+    let missing = || problem(StatusCode::NOT_FOUND, format!("no federation {key} at this site"));
+    registry.published(key).ok_or_else(|| Box::new(starting.unwrap_or_else(missing)))
 }
 
 /// The answer about one federation, or why there is none.
@@ -110,6 +121,9 @@ async fn reach(State(registry): State<Arc<Registry>>, Path(address): Path<String
 }
 
 async fn list(State(registry): State<Arc<Registry>>) -> Response {
+    if let Some(answer) = starting(&registry) {
+        return answer;
+    }
     let all: Vec<_> =
         registry.all_published().into_iter().map(|published| published.status.clone()).collect();
     axum::Json(all).into_response()

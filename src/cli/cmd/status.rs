@@ -202,6 +202,9 @@ fn headline(status: &Status) -> String {
                 Some((reason, site)) => {
                     format!("NOT BOOTSTRAPPED: this site knows of no etcd yet; {} {site}", reason.code.name())
                 }
+                None if status.conditions.is_empty() => {
+                    "UNKNOWN: the agent has not observed this etcd yet".to_owned()
+                }
                 None => "NOT BOOTSTRAPPED: this site knows of no etcd yet".to_owned(),
             }
         }
@@ -499,6 +502,9 @@ fn next(status: &Status) -> String {
             field("because", &reason.to_string()) + &field("remedy", reason.code.remedy())
         }
         (Some(reason), _) => field("waits", &reason.to_string()) + &field("remedy", reason.code.remedy()),
+        (None, _) if status.decision == "Done" && !status.due().is_empty() => {
+            field("next", "the planned work; no member is added or removed")
+        }
         (None, _) if status.decision == "Done" => field("next", "up to date: the members match the spec"),
         (None, Some(line)) => {
             field("next", &format!("{} [{} -> {}] ({})", line.step, line.before, line.after, line.operation))

@@ -207,3 +207,8 @@ fn a_site_that_was_installed_again_does_not_claim_that_there_is_no_etcd() {
         assert_eq!(first_line(code), "UNKNOWN: north cannot tell whether this etcd runs at other sites");
     }
 }
+
+#[test]
+fn an_etcd_that_is_not_observed_yet_is_unknown() {
+    assert_eq!(headline(&Status::default()), "UNKNOWN: the agent has not observed this etcd yet");
+}
