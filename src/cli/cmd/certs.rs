@@ -191,7 +191,11 @@ fn older_agent(all: &[Status]) -> Option<String> {
 /// another site can cause at any moment.
 async fn continue_rotation(client: &Client, timeout: Duration) -> Result<(), Failure> {
     let clock = Clock::start();
-    while rested(client, timeout).await?.phase.is_some() {
+    let unconfirmed = |failure: Failure| match failure.exit {
+        Exit::Timeout => failure.hint("the confirmation is not stored; run this command again later"),
+        _ => failure,
+    };
+    while rested(client, timeout).await.map_err(unconfirmed)?.phase.is_some() {
         match client.rotate("continue").await {
             Err(refusal) if refusal.exit == Exit::Unsafe && clock.elapsed() < timeout => {
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -80,7 +80,7 @@ pub enum Error {
         why: String,
     },
     /// There are no roots.
-    #[error("{} does not exist; run `quorate mesh init` first", path.display())]
+    #[error("{} does not exist; restore the folder from its backup, or run `quorate mesh init` for a new site", path.display())]
     NotInitialised {
         /// The first root that is missing.
         path: PathBuf,

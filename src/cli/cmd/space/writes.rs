@@ -138,7 +138,7 @@ impl Report {
         let row = |name: &str, Periods { now, before }: &Periods| {
             let columns =
                 [now, before].map(|one| [one.puts.to_string(), one.deletes.to_string(), bytes(one.bytes)]);
-            std::iter::once(name.to_owned()).chain(columns.concat()).collect()
+            std::iter::once(shortened(name)).chain(columns.concat()).collect()
         };
         let rows = |all: &[Busy]| all.iter().map(|one| row(&one.name, &one.writes)).collect::<Vec<_>>();
         let columns =
@@ -166,6 +166,23 @@ impl Report {
         }
         text
     }
+}
+
+/// A name that fits into a table: both ends of a long one.
+fn shortened(name: &str) -> String {
+    const END: usize = 60;
+    let all: Vec<char> = name.chars().collect();
+    if all.len() <= 2 * END {
+        return name.to_owned();
+    }
+    all.iter().take(END).chain(&['…']).chain(all.iter().skip(all.len() - END + 1)).collect()
+}
+
+#[test]
+fn a_long_key_keeps_both_ends() {
+    let fits = "ä".repeat(120);
+    assert_eq!(shortened(&fits), fits);
+    assert_eq!(shortened(&format!("/{fits}z")), format!("/{}…{}z", "ä".repeat(59), "ä".repeat(58)));
 }
 
 #[test]
