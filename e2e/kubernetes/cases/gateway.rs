@@ -19,11 +19,11 @@ static NAMES: [&str; 10] = [MAIN, "f1", "f2", "f3", "f4", "f5", "f6", "f7", "f8"
 
 /// The cases.
 pub(crate) const CASES: &[Case] = &[
-    Case::shared("gateway::two_federations_share_that_of_the_chart", |clusters| {
+    Case::alone("gateway::two_federations_share_that_of_the_chart", |clusters| {
         with_replicas(clusters, &NAMES[..2])
     })
     .on_node_ports(),
-    Case::shared("gateway::two_federations_share_a_traefik", |clusters| with_traefik(clusters, &NAMES[..2]))
+    Case::alone("gateway::two_federations_share_a_traefik", |clusters| with_traefik(clusters, &NAMES[..2]))
         .on_node_ports(),
     Case::load("gateway::ten_federations_share_that_of_the_chart", 4, |clusters| {
         with_replicas(clusters, &NAMES)
