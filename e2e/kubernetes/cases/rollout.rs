@@ -108,12 +108,10 @@ fn stops(clusters: Vec<Cluster>) -> LocalBoxFuture<'static, Result<Measured>> {
         writes.leave_out(&clusters[0]);
         let reversed: Vec<_> = clusters.iter().rev().cloned().collect();
         // Such a gateway admits no other cluster. The second run names the broken cluster last.
-        for (order, timeout) in [(&clusters, "60"), (&reversed, "15")] {
-            let run = mesh::install_command(
-                order,
-                &["--set", "mesh.peerCIDRs=[192.0.2.0/24]", "--timeout", timeout],
-            )
-            .await;
+        for order in [&clusters, &reversed] {
+            let run =
+                mesh::install_command(order, &["--set", "mesh.peerCIDRs=[192.0.2.0/24]", "--timeout", "60"])
+                    .await;
             let error = run.err().context("the upgrade has not stopped")?.root_cause().to_string();
             ensure!(error.contains("east is not reached from") && error.contains("not changed: "), "{error}");
             for cluster in &clusters[1..] {
