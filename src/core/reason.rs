@@ -548,7 +548,7 @@ codes! {
         "correct the spec, or add the site: quorate mesh add, on machines `peers` in the configuration and quorate mesh invite";
     /// A member is starting.
     Starting, None, "member {member} at site {site} is starting",
-        "wait; a member that hangs with a new version or setting goes back after ten minutes, or soon after the spec does";
+        "wait; a member that hangs with a new version or setting goes back after ten minutes, or sooner if its version, flags or quota are taken back";
     /// etcd is started again and again, and exits each time. The member is not replaced for that, unless its database is damaged.
     EtcdExits, Some(Rule::I21), "etcd at site {site} keeps exiting: {place}",
         "repair what the message names; the start is retried, and etcd.log of that member has more";
