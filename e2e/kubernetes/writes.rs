@@ -29,6 +29,8 @@ const SOON: Duration = Duration::from_mins(1);
 /// How often the voters are asked whether they have a leader, and how long an answer may take on a busy machine.
 const SAMPLE: Duration = Duration::from_millis(100);
 const ANSWER: Duration = Duration::from_secs(2);
+/// While the leadership is moved, the voters know no leader for one round of votes. This is half an election timeout.
+const MOVE: Duration = Duration::from_millis(500);
 
 /// What h2 says of a request after the last one that a server has accepted in its graceful shutdown.
 const GOAWAY: &str = "connection error received: not a result of an error";
@@ -116,12 +118,20 @@ fn is_dropped(error: &str) -> bool {
     error.contains(Unknown::Deadline.reason()) || error.contains("raft proposal dropped")
 }
 
-/// Whether a voter answers and knows a leader; otherwise the cause.
+/// Whether a voter answers and knows a leader; otherwise the cause. One that knows none is asked once more, after the time
+/// of a planned move.
 async fn follows(client: &EtcdClient, samples: &Samples) -> Result<(), String> {
-    let status = client.with_deadline(ANSWER).status().await.map_err(|error| error.to_string())?;
-    let term = status.header.raft_term;
-    samples.lock().terms.entry(term).or_insert_with(Timestamp::now);
-    if status.leader == 0 { Err(format!("no leader in term {term}")) } else { Ok(()) }
+    let ask = async || {
+        let status = client.with_deadline(ANSWER).status().await.map_err(|error| error.to_string())?;
+        samples.lock().terms.entry(status.header.raft_term).or_insert_with(Timestamp::now);
+        Ok::<_, String>(status)
+    };
+    let mut status = ask().await?;
+    if status.leader == 0 {
+        tokio::time::sleep(MOVE).await;
+        status = ask().await?;
+    }
+    if status.leader == 0 { Err(format!("no leader in term {}", status.header.raft_term)) } else { Ok(()) }
 }
 
 /// Asks all voters at once, ten times a second.
