@@ -259,7 +259,7 @@ impl Writes {
         self.writers.iter().try_for_each(Writer::none_failed)
     }
 
-    /// Fails for any failed attempt but one of each writer that etcd drops at a move of leadership: silently if a follower
+    /// Fails for any failed write but one of each writer that etcd drops at a move of leadership: silently if a follower
     /// has forwarded it, otherwise with an error. The voters must show a new term then. Returns how many it has dropped.
     pub(crate) fn none_failed_but_dropped(&self) -> Result<usize> {
         self.dropped_apart_from(0)
@@ -277,16 +277,19 @@ impl Writes {
         eprintln!("failed attempts: {all:?}; terms: {:?}", self.samples.lock().terms);
         let mut sum = 0;
         for (cluster, errors) in all {
-            let dropped = errors
+            let dropped: Vec<_> = errors
                 .iter()
                 .filter(|(at, error)| is_dropped(error) && self.samples.leader_moved(*at))
-                .count();
+                .map(|(at, _)| *at)
+                .collect();
+            // The old leader refuses a write each time that it is repeated, until the move is over.
+            let is_one = dropped.iter().all(|at| at.duration_since(dropped[0]).unsigned_abs() <= MOVE);
             let unsent = errors.iter().filter(|(_, error)| error.ends_with(GOAWAY)).count();
             anyhow::ensure!(
-                dropped <= 1 && unsent <= goaways && dropped + unsent == errors.len(),
+                is_one && unsent <= goaways && dropped.len() + unsent == errors.len(),
                 "writes have failed in {cluster}: {errors:?}"
             );
-            sum += dropped;
+            sum += usize::from(!dropped.is_empty());
         }
         Ok(sum)
     }
