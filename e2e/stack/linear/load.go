@@ -37,6 +37,8 @@ const (
 
 // How long requests took.
 type times struct {
+	// What the log calls these requests.
+	name   string
 	start  time.Time
 	lock   sync.Mutex
 	all    []time.Duration
@@ -51,7 +53,7 @@ func (t *times) note(began time.Time, err error) {
 		t.all = append(t.all, took)
 	}
 	if err != nil || took > slow {
-		fmt.Fprintf(os.Stderr, "%s after the start: %s, %v\n", began.Sub(t.start).Round(time.Millisecond), took.Round(time.Millisecond), err)
+		fmt.Fprintf(os.Stderr, "%s, %s after the start: %s, %v\n", t.name, began.Sub(t.start).Round(time.Millisecond), took.Round(time.Millisecond), err)
 	}
 	if err != nil {
 		t.failed++
@@ -67,21 +69,22 @@ func (t *times) part(of float64) float64 {
 	return ms(t.all[int(of*float64(len(t.all)-1))])
 }
 
-// load MIB LEASES SITE...: fills an etcd with data and leases and prints "ready". From the first byte on stdin until
-// stdin closes it writes, and renews leases every second. The last line is JSON: latencies and failed requests.
+// load NAME MIB LEASES SITE...: fills an etcd with data and leases and prints "ready". From the first byte on stdin
+// until stdin closes it writes, and renews leases every second. Slow and failed requests are logged with NAME. The last
+// line is JSON: latencies and failed requests.
 func load(args []string) error {
-	if len(args) < 3 {
-		return fmt.Errorf("usage: linear load MIB LEASES URL,CA,CERTIFICATE,KEY...")
+	if len(args) < 4 {
+		return fmt.Errorf("usage: linear load NAME MIB LEASES URL,CA,CERTIFICATE,KEY...")
 	}
-	mib, err := strconv.Atoi(args[0])
+	mib, err := strconv.Atoi(args[1])
 	if err != nil {
 		return err
 	}
-	leases, err := strconv.Atoi(args[1])
+	leases, err := strconv.Atoi(args[2])
 	if err != nil {
 		return err
 	}
-	users, err := connect(args[2:])
+	users, err := connect(args[3:])
 	if err != nil {
 		return err
 	}
@@ -98,7 +101,8 @@ func load(args []string) error {
 
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	puts, renewals := times{start: time.Now()}, times{start: time.Now()}
+	puts := times{name: args[0] + ": put", start: time.Now()}
+	renewals := times{name: args[0] + ": renewal", start: time.Now()}
 	var doing sync.WaitGroup
 	for i := range writers {
 		doing.Go(func() {

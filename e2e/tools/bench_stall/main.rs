@@ -68,11 +68,11 @@ struct Users {
 }
 
 impl Users {
-    /// Fills the etcd.
-    async fn fill(options: &Options, sites: Vec<String>) -> Result<Self> {
+    /// Fills the etcd. Its slow requests are logged with `name`.
+    async fn fill(name: &str, options: &Options, sites: Vec<String>) -> Result<Self> {
         let program = std::env::var_os("QUORATE_LINEAR").map(PathBuf::from);
         let mut users = Command::new(program.context("QUORATE_LINEAR names no program")?);
-        users.arg("load").arg(options.mib.to_string()).arg(options.leases.to_string()).args(sites);
+        users.args(["load", name]).arg(options.mib.to_string()).arg(options.leases.to_string()).args(sites);
         let mut child = users.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
         let mut users = Self { child, lines };
@@ -120,8 +120,8 @@ async fn compare(applications: &Sites, options: &Options) -> Result<()> {
     let others = urls.iter().map(|url| place(url, &root, &pair)).collect();
     eprintln!("filling both with {} MiB and {} leases", options.mib, options.leases);
     let (mut ours, mut theirs) = futures::future::try_join(
-        Users::fill(options, sites.collect::<Result<_>>()?),
-        Users::fill(options, others),
+        Users::fill("quorate", options, sites.collect::<Result<_>>()?),
+        Users::fill("plain", options, others),
     )
     .await?;
     let db = applications.site(SITES[0])?.client().await?.status().await?.db_size;
@@ -198,9 +198,9 @@ async fn events(sites: &Sites, bare: &Bare, options: &Options) -> Result<()> {
 async fn compact(sites: &Sites, bare: &Bare, revision: i64) -> Result<()> {
     eprintln!("both are compacted");
     let theirs = bare.clients().await?.pop().context("no member")?;
-    for client in [sites.site(SITES[0])?.client().await?, theirs] {
-        client.compact(revision).await?;
-    }
+    let ours = sites.site(SITES[0])?.client().await?;
+    // Together: both commit to the same disk, so the etcd that began first would also wait for the other one's commit.
+    futures::future::try_join(ours.compact(revision), theirs.compact(revision)).await?;
     Ok(())
 }
 
