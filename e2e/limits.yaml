@@ -37,7 +37,7 @@
 
 - name: day2
   command: make day2
-  conditions: three voters on one idle machine with their data in memory; on one shared disk up to 862 ms were measured
+  conditions: three voters with their data in memory, and one case at a time for each processor of an otherwise idle machine; on one shared disk up to 862 ms were measured
   limits:
     - {figure: longest_gap_ms, at_most: 300, what: "longest time without a write during upgrades, defragmentation and rotations"}
     - {figure: lease_gap_ms, at_most: 1000, what: longest time between two renewals of a lease}

@@ -34,8 +34,8 @@ case $suite in
   unit) programs=(--tests) filter='not package(=quorate-cases)' QUORATE_SUITE=gate ;;
   snapshot) programs=(--tests) filter=$backups ;;
   backup) programs=(--tests) filter="$backups | ((package(=quorate-core) | package(=quorate-sim) | package(=quorate-agent)) & test(/backup|recovery/))" ;;
-  # It measures gaps, which more cases on the same processors would lengthen.
-  day2) profile=measure jobs=$((jobs * 2 / 3)) ;;
+  # It measures gaps, so each case gets a processor. With two cases on each, an etcd in which nothing changed paused for 307 ms.
+  day2) profile=measure jobs=$((jobs / 3)) ;;
 esac
 
 list() { cargo nextest list "${whole[@]}" "${programs[@]}" --cargo-quiet --message-format oneline "$@"; }
