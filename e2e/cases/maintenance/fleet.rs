@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::condition::Status;
+use quorate_core::convergence::problems;
 use quorate_core::reason::Code;
 use quorate_harness::case::{Case, Cases, Minor, Outcome, Suite};
 use quorate_harness::page::{self, Runner};
@@ -54,8 +55,8 @@ async fn until(operator: &Operator, args: &[&str], good: impl Fn(&[Status]) -> b
         if good(&all) {
             return Ok(all);
         }
-        let decisions: Vec<_> = all.iter().map(|status| (&status.name, &status.decision)).collect();
-        ensure!(clock.elapsed() < DEADLINE, "{args:?}: {decisions:#?}");
+        let found: Vec<_> = all.iter().map(|one| (&one.name, &one.decision, problems(one))).collect();
+        ensure!(clock.elapsed() < DEADLINE, "{args:?}: {found:#?}");
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
