@@ -18,7 +18,7 @@ use quorate_api::routes::{Routes, permits};
 use quorate_core::id::PeerUrl;
 use quorate_link::causes::chain;
 use quorate_link::clock::Clock;
-use quorate_link::etcd::peer_port::PeerPort;
+use quorate_link::etcd::peer_port::{PeerPort, PeerProbe};
 use quorate_link::options::{FILE, Options};
 use quorate_link::repeats::Failing;
 use quorate_link::tls::EtcdTls;
@@ -35,6 +35,8 @@ use crate::volume::Volume;
 const REFRESH: Duration = Duration::from_secs(10);
 /// The least time between two searches for a name that is not listed.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+/// How long a joiner waits for the version of its cluster. A leader decides it within four seconds.
+const UNDECIDED: Duration = Duration::from_secs(10);
 
 /// The etcd that was started last.
 #[derive(Clone)]
@@ -184,9 +186,44 @@ impl Peers {
         found
     }
 
-    /// The peer URLs that another member lists, or else the local one. Learners answer on their peer port too.
+    /// Delays a joiner while its cluster has not decided its version: etcd would exit, and could never be started again.
+    pub(crate) async fn await_version(&self, permit: &Permit) {
+        let members = permit.grant.initial_cluster.iter().filter(|_| permit.how == StartMode::Join);
+        let others: Vec<_> =
+            members.map(|(_, url)| url).filter(|url| **url != permit.grant.peer_url).collect();
+        let decided = async {
+            while self.is_undecided(&others).await {
+                tokio::time::sleep(SEARCH_PAUSE).await;
+            }
+        };
+        if tokio::time::timeout(UNDECIDED, decided).await.is_err() {
+            tracing::warn!("starting etcd although no other member has named the version of the cluster");
+        }
+    }
+
+    /// Whether some of these members answer, and none of them knows the version of the cluster.
+    async fn is_undecided(&self, others: &[&PeerUrl]) -> bool {
+        let mut probes: FuturesUnordered<_> = others.iter().map(|url| self.probe(Some(url))).collect();
+        let mut answered = false;
+        while let Some(probed) = probes.next().await {
+            match probed {
+                Some(probe) if probe.cluster_version != "not_decided" => return false,
+                probed => answered |= probed.is_some(),
+            }
+        }
+        answered
+    }
+
+    /// The peer URLs that another member lists, or else the local one.
     async fn list_of(&self, other: Option<&PeerUrl>) -> Option<Vec<PeerUrl>> {
-        let (local, tls) = (self.local.lock().clone()?, EtcdTls::of_peer(&self.options.certificates).ok()?);
+        let urls = self.probe(other).await?.members.into_iter().flat_map(|member| member.peer_urls);
+        Some(urls.map(|url| PeerUrl(url.into())).collect::<Vec<_>>()).filter(|urls| !urls.is_empty())
+    }
+
+    /// Asks another member, or else the local one. Learners answer on their peer port too.
+    async fn probe(&self, other: Option<&PeerUrl>) -> Option<PeerProbe> {
+        let local = self.local.lock().as_ref().map(|local| local.address);
+        let tls = EtcdTls::of_peer(&self.options.certificates).ok()?;
         // On a machine the agent may give a running member another peer URL, and a certificate for it.
         let own = || {
             Options::load(&self.volume.root().join(FILE))
@@ -196,13 +233,9 @@ impl Peers {
         let port = PeerPort::new(&url.0, tls).ok()?;
         let port = match other.map(|url| self.way(url)) {
             Some(way) => port.by(move || way.clone()),
-            None => port.at(local.address.to_string()),
+            None => port.at(local?.to_string()),
         };
         let probed = Box::pin(port.probe()).await;
-        let probed = probed
-            .inspect_err(|error| tracing::debug!(?other, error = chain(error), "no member list"))
-            .ok()?;
-        let urls = probed.members.into_iter().flat_map(|member| member.peer_urls);
-        Some(urls.map(|url| PeerUrl(url.into())).collect::<Vec<_>>()).filter(|urls| !urls.is_empty())
+        probed.inspect_err(|error| tracing::debug!(?other, error = chain(error), "no member list")).ok()
     }
 }

@@ -367,6 +367,7 @@ impl Supervisor {
         );
         command::ports_free(&self.options, permit)?;
         let hosts = self.hosts(permit).await?;
+        self.proxy.peers.await_version(permit).await;
         let log = self.logs.open().map_err(|error| {
             host::refused(format_args!("cannot open {}", self.volume.etcd_log().display()), &error)
         })?;

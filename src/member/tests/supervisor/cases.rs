@@ -33,6 +33,7 @@ pub(crate) const ALL: &[(&str, Case)] = &[
     ("the_mark_of_a_running_etcd_follows_a_new_term", || Box::pin(new_term())),
     ("an_etcd_3_6_that_joins_by_a_snapshot_serves_soon", || Box::pin(joiners("3.6"))),
     ("an_etcd_3_7_that_joins_by_a_snapshot_serves_soon", || Box::pin(joiners("3.7"))),
+    ("an_etcd_joins_only_when_the_cluster_has_a_version", || Box::pin(crate::undecided::joiner_waits())),
     ("an_old_copy_of_the_etcd_directory_is_refused", || Box::pin(old_copy())),
     ("a_host_that_was_put_back_does_not_start_its_etcd_if_agents_saw_more", || Box::pin(put_back())),
     ("a_fenced_etcd_never_starts_again", || Box::pin(fenced())),

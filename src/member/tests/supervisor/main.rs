@@ -7,6 +7,7 @@
 
 mod cases;
 mod site;
+mod undecided;
 
 use std::path::Path;
 use std::process::ExitCode;
