@@ -21,6 +21,11 @@ pub const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member can become unready without any proposal, so readiness is checked again after this time.
 const READY_INTERVAL: Duration = Duration::from_secs(10);
 
+/// For so long a poll is repeated that may have met a change of the leader. Without a quorum one poll takes longer.
+const LEADER_CHANGE: Duration = Duration::from_secs(1);
+/// The pause between these polls.
+const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+
 /// The longest pause of polls while a certificate is rejected.
 const REJECTED_PAUSE: Duration = Duration::from_secs(15);
 
@@ -68,6 +73,12 @@ impl Sampler {
 
     /// The status of the member, with the client URLs of all members that it knows; none if it does not answer.
     pub async fn status(&self) -> Option<(Status, Vec<(MemberId, String)>)> {
+        let has_served = self.good.lock().as_ref().is_some_and(|last| last.status.reads_through().is_some());
+        // While the leadership moves, each member is without a leader for a moment. That is no loss of the quorum.
+        repeated(|| self.poll(), |(status, _)| has_served && status.reads_through().is_none()).await
+    }
+
+    async fn poll(&self) -> Option<(Status, Vec<(MemberId, String)>)> {
         let before = *self.rejected.lock();
         if before.is_some_and(|rejected| rejected.is_paused(rejected.since.elapsed())) {
             return None;
@@ -132,6 +143,21 @@ impl std::fmt::Debug for Sampler {
     }
 }
 
+/// Polls again while the answer is in doubt, for as long as a change of the leader takes.
+async fn repeated<T, F: Future<Output = Option<T>>>(
+    poll: impl Fn() -> F,
+    is_in_doubt: impl Fn(&T) -> bool,
+) -> Option<T> {
+    let clock = Clock::start();
+    loop {
+        let answer = poll().await?;
+        if !is_in_doubt(&answer) || clock.elapsed() >= LEADER_CHANGE {
+            return Some(answer);
+        }
+        tokio::time::sleep(REPEAT_PAUSE).await;
+    }
+}
+
 /// The linearizable list, as any member returns it.
 pub async fn list(client: &EtcdClient) -> Option<(MemberList, Term)> {
     let list = client.member_list(true).await.ok()?;
@@ -145,6 +171,25 @@ async fn ready(address: SocketAddr) -> std::io::Result<()> {
     let mut head = [0_u8; 12];
     stream.read_exact(&mut head).await?;
     if head.ends_with(b" 200") { Ok(()) } else { Err(std::io::ErrorKind::Other.into()) }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn a_move_of_the_leader_is_waited_out_and_a_lost_quorum_is_not() {
+    // Whether the member serves, and when that is known, if it does from a time on and each poll takes a while.
+    let found = async |serves_from_ms, poll_ms| {
+        let clock = Clock::start();
+        let poll = || async {
+            let serves = clock.now_ms() >= serves_from_ms;
+            tokio::time::sleep(Duration::from_millis(poll_ms)).await;
+            Some(serves)
+        };
+        (repeated(poll, |serves| !serves).await, clock.now_ms())
+    };
+    assert_eq!(found(0, 10).await, (Some(true), 10));
+    assert_eq!(found(60, 600).await, (Some(true), 1_300));
+    assert_eq!(found(u64::MAX, 1_500).await, (Some(false), 1_500));
+    assert_eq!(found(u64::MAX, 0).await, (Some(false), 1_000));
 }
 
 #[test]
