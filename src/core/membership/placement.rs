@@ -223,6 +223,18 @@ pub enum Placement {
     Due(Move),
 }
 
+impl Placement {
+    /// Names the disk as the cause of a move that is due for the reach of a leader with a slow one: such a leader misses
+    /// probes, and the operator would search the network.
+    #[must_use]
+    pub fn explained(self, view: &View) -> Self {
+        let Self::Due(due @ Move { cause: Cause::Reach, .. }) = self else { return self };
+        let is_slow =
+            view.member(due.from).zip(view.member(due.to)).is_some_and(|(from, to)| is_slower(from, to));
+        if is_slow { Self::Due(Move { cause: Cause::Disk, ..due }) } else { self }
+    }
+}
+
 /// Remembers for how long each voter has been better.
 #[derive(Debug, Default)]
 pub struct Hysteresis {

@@ -12,7 +12,10 @@ impl Controller {
     pub(crate) fn place_leader(&mut self, view: &View, desired: &Desired) -> Placement {
         let prefer = self.record.effective.as_ref().map_or(&[][..], |one| one.spec.preferred_leaders());
         let better = placement::better(&witness::seen(view), desired, prefer);
-        self.last.hysteresis.note(&better, self.now, self.settings.placement_after_ms, view.history.moves)
+        self.last
+            .hysteresis
+            .note(&better, self.now, self.settings.placement_after_ms, view.history.moves)
+            .explained(view)
     }
 
     /// The voter to which the local leader has to hand over, and why.

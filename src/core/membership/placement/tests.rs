@@ -53,6 +53,15 @@ fn reach_outranks_a_disk_and_that_a_preference() {
 }
 
 #[test]
+fn a_leader_that_misses_probes_beside_a_slow_disk_is_moved_for_the_disk() {
+    let due = |cause| Placement::Due(Move { from: MemberId(1), to: MemberId(3), cause });
+    let explained = |cause, sync_ms| due(cause).explained(&with_disks(view("abc", &[('a', 2)]), sync_ms));
+    assert_eq!(explained(Cause::Reach, [400, 10, 10]), due(Cause::Disk));
+    assert_eq!(explained(Cause::Reach, [400, 10, 400]), due(Cause::Reach));
+    assert_eq!(explained(Cause::Backups, [400, 10, 10]), due(Cause::Backups));
+}
+
+#[test]
 fn a_tiebreaker_leads_only_for_a_fault_of_the_others() {
     let judged = |tiebreaker: usize, mut view: View| {
         view.members[tiebreaker].tiebreaker = true;
