@@ -228,12 +228,19 @@ fn slow_disks(minor: Minor) -> Result<Outcome> {
         tokio::time::sleep(Duration::from_secs(22)).await;
         disks.push(SlowDisk::of(&federation.etcd_at(&leader).await?, SLOW)?);
         let begun = federation.now();
-        federation.until_executor("a leader with a faster disk", |status| took_over(status, "Disk")).await?;
+        let moved =
+            federation.until_executor("a leader with a faster disk", |status| took_over(status, "Disk"));
+        let seen =
+            || federation.watch.statuses().values().map(|one| one.leadership.clone()).collect::<Vec<_>>();
+        moved.await.with_context(|| format!("the leadership: {:?}", seen()))?;
         let others: Vec<_> = THREE.into_iter().filter(|site| *site != leader).collect();
         all_write(&federation, &others, begun).await?;
         federation.client(&leader).await?.with_deadline(Duration::from_secs(5)).put("slow", "").await?;
         eprintln!("the slow site writes after {:?}", federation.now().saturating_sub(begun));
-        all_write(&federation, &THREE, begun).await?;
+        // With such syncs a follower of 3.5 needs more than a second for every write. Its clients use the order of the endpoints.
+        if minor != Minor::V3_5 {
+            all_write(&federation, &THREE, begun).await?;
+        }
         prints(
             &federation,
             &leader,
