@@ -203,9 +203,9 @@ impl Peers {
 
     /// Whether some of these members answer, and none of them knows the version of the cluster.
     async fn is_undecided(&self, others: &[&PeerUrl]) -> bool {
-        let mut probes: FuturesUnordered<_> = others.iter().map(|url| self.probe(Some(url))).collect();
+        let mut pending: FuturesUnordered<_> = others.iter().map(|url| self.probe(Some(url))).collect();
         let mut answered = false;
-        while let Some(probed) = probes.next().await {
+        while let Some(probed) = pending.next().await {
             match probed {
                 Some(probe) if probe.cluster_version != "not_decided" => return false,
                 probed => answered |= probed.is_some(),
